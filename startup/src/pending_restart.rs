@@ -4,8 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use config::restart::StartupInputs;
-use config::{Settings, setting};
+use config::{ServerConfig, StartupInputs, setting};
 use util::words::list;
 
 /// The files that a server reads only at startup.
@@ -18,10 +17,10 @@ pub(crate) struct StartupFiles {
 }
 
 impl StartupFiles {
-    /// `None` unless `settings` are those of the running process.
-    pub(crate) fn of(settings: &Settings) -> Option<Self> {
-        let inputs = settings.startup_inputs()?.clone();
-        let jaas = settings.get(setting!("janus.jaas.file")).filter(|it| !it.is_empty());
+    /// `None` unless `server` is the running process.
+    pub(crate) fn of(server: &ServerConfig) -> Option<Self> {
+        let inputs = server.startup_inputs.clone()?;
+        let jaas = server.settings.get(setting!("janus.jaas.file")).filter(|it| !it.is_empty());
         Some(Self { inputs, jaas: jaas.map(|it| (it.into(), fs::read(it).ok())), unchanged: None })
     }
 

@@ -54,14 +54,14 @@ impl ServerCredentials {
         server: &ServerConfig,
         jaas_copy: Option<&Path>,
     ) -> Result<Self, ConfigErrors> {
-        let ServerConfig { settings, listeners } = server;
+        let ServerConfig { settings, listeners, .. } = server;
         let interval = settings.get(setting!("janus.security.reload.interval.ms")).unsigned_abs();
         let reloader = match settings.is_for_this_machine() {
             true => CredentialReloader::new(Duration::from_millis(interval)),
             false => CredentialReloader::default(),
         };
         let jaas = read_jaas_file(settings, jaas_copy)?;
-        StartupFiles::of(settings).into_iter().for_each(|it| reloader.watch_startup_files(it));
+        StartupFiles::of(server).into_iter().for_each(|it| reloader.watch_startup_files(it));
         let mut security = Self {
             secret: load_and_watch_secret(settings, &reloader)?,
             zookeeper: zookeeper::load_security(settings, &jaas, &reloader)?,
@@ -154,7 +154,7 @@ impl ServerCredentials {
     fn load_controller_listener(
         &mut self,
         role: Role,
-        ServerConfig { settings, listeners }: &ServerConfig,
+        ServerConfig { settings, listeners, .. }: &ServerConfig,
     ) -> Result<(), ConfigError> {
         let (name, protocol) = (&listeners.controller, listeners.controller_protocol);
         let mut scope = ListenerSettings::new(settings, name, None);

@@ -76,7 +76,7 @@ pub async fn run(
     tracing::info!("starting broker {}, version {build}", config.settings.node_id());
     config.settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     let security = ServerCredentials::load(Role::Broker, &config).map_err(config_error)?;
-    let ServerConfig { settings, listeners } = config;
+    let ServerConfig { settings, listeners, .. } = config;
     let mut storage = Storage::open(&settings, offline, host)?;
     if let Some(directory) = storage.locks.first().map(|it| &it.path)
         && let Err(error) = recorder::open_journal(directory)

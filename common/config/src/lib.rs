@@ -63,7 +63,7 @@ pub use listeners::{Listener, Listeners, METRICS_LISTENER, SecurityProtocol, hos
 pub use loader::{LITERAL_VARIABLES, environment};
 pub use properties::{property_line, set_in_text};
 pub use properties_file::{InvalidLine, PropertiesFile};
-pub use server::{Role, ServerConfig};
+pub use server::{Role, ServerConfig, StartupInputs};
 pub use settings::{DynamicSettings, Settings};
 pub use source::Source;
 pub use topic::{CompressionType, Synonym, TimestampType, TopicSettings};

@@ -1,12 +1,15 @@
 //! Loads and validates the configuration that a broker or a controller needs to start.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::loader::Loader;
 use crate::purpose::Purpose;
 use crate::settings::expect_server_key;
-use crate::{ConfigErrors, Listeners, Settings, Source, host_name, setting};
+use crate::{ConfigErrors, Listeners, Settings, Source, host_name, restart, setting};
 
 /// Which binary reads the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +23,51 @@ pub enum Role {
 pub struct ServerConfig {
     pub settings: Settings,
     pub listeners: Listeners,
+    /// `None` unless this is the configuration of the running process.
+    pub startup_inputs: Option<Arc<StartupInputs>>,
+}
+
+/// What a running server has loaded its settings from, and the values that it got.
+pub struct StartupInputs {
+    role: Role,
+    path: PathBuf,
+    overrides: Vec<String>,
+    environment: Vec<(String, String)>,
+    values: BTreeMap<String, String>,
+}
+
+impl StartupInputs {
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Whether values may change although the file does not.
+    pub fn has_config_providers(&self) -> bool {
+        self.values.get(crate::providers::KEY).is_some_and(|it| !it.is_empty())
+    }
+
+    /// Loads the settings again, and returns the keys that a restart would change. A key that the
+    /// environment or the command line overrides is not among them.
+    pub fn keys_awaiting_restart(&self) -> Result<Vec<String>, ConfigErrors> {
+        let environment = self.environment.iter().cloned();
+        let server = ServerConfig::load(self.role, &self.path, &self.overrides, environment)?;
+        let (old, new) = (&self.values, server.settings.static_values());
+        let keys = BTreeSet::from_iter(old.keys().chain(new.keys())).into_iter().filter(|key| {
+            restart::is_needed(
+                key,
+                old.get(*key).map(String::as_str),
+                new.get(*key).map(String::as_str),
+            )
+        });
+        Ok(keys.cloned().collect())
+    }
+}
+
+/// Omits the values, which may be secrets.
+impl fmt::Debug for StartupInputs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("StartupInputs").field(&self.path).finish()
+    }
 }
 
 impl ServerConfig {
@@ -36,6 +84,27 @@ impl ServerConfig {
             Loader::read(Purpose::Start, path, overrides, environment.iter().cloned())?;
         loader.read_security_variables(&environment);
         Ok(Self::check(role, loader)?.expect("what is wrong with the listeners is an error"))
+    }
+
+    /// Like [`Self::load`], for the server itself: it remembers its inputs, unless `path`
+    /// is a pipe, which cannot be read twice.
+    pub fn load_to_run(
+        role: Role,
+        path: &Path,
+        overrides: &[String],
+        environment: impl Iterator<Item = (String, String)>,
+    ) -> Result<Self, ConfigErrors> {
+        let environment = Vec::from_iter(environment);
+        let mut server = Self::load(role, path, overrides, environment.iter().cloned())?;
+        let inputs = StartupInputs {
+            role,
+            path: path.into(),
+            overrides: overrides.into(),
+            environment,
+            values: server.settings.static_values(),
+        };
+        server.startup_inputs = path.is_file().then(|| Arc::new(inputs));
+        Ok(server)
     }
 
     /// Runs the same checks on the text of a file for another machine, and reads nothing from this
@@ -69,7 +138,7 @@ impl ServerConfig {
             ineffective.extend(settings.wrong_role_warnings(role));
         }
         settings.warnings.extend(ineffective);
-        Ok(listeners.map(|listeners| Self { settings, listeners }))
+        Ok(listeners.map(|listeners| Self { settings, listeners, startup_inputs: None }))
     }
 }
 

@@ -10,7 +10,6 @@ use crate::address::{VoterAddress, ZooKeeperConnectString};
 use crate::listener_keys::{ListenerOverride, is_per_listener, parse_listener_key};
 use crate::loader::Loader;
 use crate::purpose::Purpose;
-use crate::restart::StartupInputs;
 use crate::typed::{List, SettingType};
 use crate::{
     ConfigError, ConfigErrors, Key, Origin, Setting, Source, UpdateMode, server_key, server_keys,
@@ -38,7 +37,6 @@ pub struct Settings {
     pub(crate) purpose: Purpose,
     /// Where values were set whose config provider only the server can ask.
     pub(crate) unresolved: Vec<Origin>,
-    pub(crate) startup_inputs: Option<Arc<StartupInputs>>,
 }
 
 impl Settings {
@@ -335,6 +333,13 @@ impl Settings {
             let (value, source) = self.value_and_source(key)?;
             Some((key.name, if key.is_sensitive() { "[hidden]" } else { value }, source))
         })
+    }
+
+    /// The values from the file, the environment and the command line, by their full names.
+    pub(crate) fn static_values(&self) -> BTreeMap<String, String> {
+        let plain = self.fixed.iter().map(|(key, (value, _))| ((*key).to_owned(), value.clone()));
+        let prefixed = self.listener_values.iter().map(|it| (it.full_key_name(), it.value.clone()));
+        plain.chain(prefixed).collect()
     }
 
     /// The value of `key` in each source that has one, highest precedence first.

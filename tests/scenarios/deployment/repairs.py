@@ -3,6 +3,7 @@
 import changes
 import state
 from deployment import BROKER, CONTROLLER, on_each, set_property, step
+from harness.programs import run
 from load import Load
 from machines import eventually
 from mistakes import PORT_IS_TAKEN
@@ -13,6 +14,20 @@ def restarted_by(deployment):
     before = state.invocations(deployment.machines)
     deployment.apply()
     return state.differences(before, state.invocations(deployment.machines))
+
+
+def use_own_key_store(deployment, machine, password):
+    store, pem = deployment.file(machine, f"{password[:3]}.p12"), deployment.file(machine, "server.pem")
+    run("openssl", "pkcs12", "-export", "-in", pem, "-out", store, "-passout", f"pass:{password}")
+    deployment.file(machine, "passwords").write_text(f"store={password}\n")
+    settings = {
+        "config.providers": "file",
+        "config.providers.file.class": "org.apache.kafka.common.config.provider.FileConfigProvider",
+        "listener.name.client.ssl.keystore.location": f"/etc/janus/{store.name}",
+        "listener.name.client.ssl.keystore.password": "${file:/etc/janus/passwords:store}",
+    }
+    for key, value in settings.items():
+        set_property(deployment.file(machine, "broker.properties"), key, value)
 
 
 def by_hand(root, machines):
@@ -26,6 +41,21 @@ def by_hand(root, machines):
             deployment.rejects("9049", "runs again")
             file.write_text(intact)
             state.check_nothing_to_do(deployment)
+        with step("a setting that locks the clients out"):
+            deployment.set("sasl.enabled.mechanisms", "SCRAM-SHA-256")
+            deployment.rejects("authenticate", "runs again")
+            deployment.set("sasl.enabled.mechanisms", None)
+            state.check_nothing_to_do(deployment)
+        with step("a key store and its password, from a config provider"):
+            for password in ("first-password", "second-password"):
+                use_own_key_store(deployment, last, password)
+                assert restarted_by(deployment) == {(last.name, BROKER)}
+            assert last.run("stat --format %a /etc/janus/broker.properties").strip() == "640"
+        with step("a new CA, while that key store is from the old one"):
+            deployment.edit("security init --new-ca")
+            deployment.rejects(last.name, "old CA")
+            use_own_key_store(deployment, last, "third-password")
+            deployment.apply()
         with step("a drop-in comes and goes"):
             drop_in = f"/etc/systemd/system/{BROKER}.service.d/own.conf"
             for command in (f"printf '[Service]\\nNice=1\\n' >{drop_in}", f"rm {drop_in}"):

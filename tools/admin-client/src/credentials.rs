@@ -84,12 +84,27 @@ impl Credentials {
     /// Like [`Self::read`], and also returns the value of `bootstrap.servers`.
     pub fn read_with_servers(path: &Path) -> Result<(Self, Option<String>), CredentialsError> {
         let read = || -> Result<_, CredentialsErrorKind> {
-            let properties = config::client_properties::read(path)?;
-            let mut properties =
-                config::providers::resolve_all(&properties, config::environment())?;
+            let mut properties = Self::read_properties(path)?;
             Ok((Self::new(&properties)?, properties.remove("bootstrap.servers")))
         };
         read().map_err(|reason| CredentialsError { path: path.into(), reason: reason.into() })
+    }
+
+    /// Like [`Self::read`], but trusts only the certificates in the PEM text `trusted`.
+    pub fn read_trusting(path: &Path, trusted: &str) -> Result<Self, CredentialsError> {
+        let read = || -> Result<_, CredentialsErrorKind> {
+            let mut properties = Self::read_properties(path)?;
+            properties.retain(|key, _| !key.starts_with("ssl.truststore."));
+            let store = [("ssl.truststore.type", "PEM"), ("ssl.truststore.certificates", trusted)];
+            properties.extend(store.map(|(key, value)| (key.into(), value.into())));
+            Self::new(&properties)
+        };
+        read().map_err(|reason| CredentialsError { path: path.into(), reason: reason.into() })
+    }
+
+    fn read_properties(path: &Path) -> Result<BTreeMap<String, String>, CredentialsErrorKind> {
+        let properties = config::client_properties::read(path)?;
+        Ok(config::providers::resolve_all(&properties, config::environment())?)
     }
 
     fn new(properties: &BTreeMap<String, String>) -> Result<Self, CredentialsErrorKind> {

@@ -83,12 +83,7 @@ impl NewCa {
     /// Changes the files to those of the next stage.
     pub fn advance(mut self, directory: &Path) -> Result<()> {
         if self.stage == CaStage::Signed {
-            // The authority that signs comes first in a trust store.
-            let (new, old) = (self.certificate.trim(), self.previous.trim());
-            edit_trust_stores(directory, |text| {
-                let others = certificates(text).filter(|it| *it != new && *it != old);
-                [new].into_iter().chain(others).flat_map(|it| [it, "\n"]).collect()
-            })?;
+            edit_trust_stores(directory, |text| self.without_old_authority(text))?;
             write_private(&directory.join("ca-key.pem"), &self.key)?;
             let paths = NEXT_CA.into_iter().chain([FILE]).map(|it| directory.join(it));
             return paths.filter(|it| it.exists()).try_for_each(|path| {
@@ -107,6 +102,13 @@ impl NewCa {
         SecurityFiles::create_or_update(directory, &wanted)?;
         self.stage = CaStage::Signed;
         self.write(directory)
+    }
+
+    pub(crate) fn without_old_authority(&self, trust_store: &str) -> String {
+        let (new, old) = (self.certificate.trim(), self.previous.trim());
+        let others = certificates(trust_store).filter(|it| *it != new && *it != old);
+        // The authority that signs comes first.
+        [new].into_iter().chain(others).flat_map(|it| [it, "\n"]).collect()
     }
 
     fn write(&self, directory: &Path) -> Result<()> {

@@ -210,6 +210,28 @@ impl SecurityFiles {
     }
 }
 
+/// Makes the generated client files of a directory that was moved or copied name its own certificates.
+pub(crate) fn follow_move(directory: &Path) -> Result<()> {
+    let (here, path) = (std::path::absolute(directory)?, directory.join(CLIENT_PROPERTIES));
+    let Ok(file) = config::client_properties::read(&path) else { return Ok(()) };
+    let stored = |key: &str| file.get(key).map(PathBuf::from).unwrap_or_default();
+    let (trusted, own) = (stored("ssl.truststore.location"), stored("ssl.keystore.location"));
+    let before = trusted.parent().unwrap_or(&here);
+    let is_generated = trusted.ends_with("ca.pem") && own == before.join("admin.pem");
+    if !is_generated || before.canonicalize().ok() == here.canonicalize().ok() {
+        return Ok(());
+    }
+    let librdkafka = directory.join(LIBRDKAFKA_PROPERTIES);
+    if let Ok(text) = read(&librdkafka) {
+        let [old, new] = [before, &here].map(|it| format!("={}", it.join("ca.pem").display()));
+        write_private(&librdkafka, &text.replace(&old, &new))?;
+    }
+    let text = ["ca.pem", "admin.pem"].iter().fold(read(&path)?, |text, name| {
+        text.replace(&escape(&before.join(name)), &escape(&here.join(name)))
+    });
+    write_private(&path, &text)
+}
+
 pub(crate) fn generate_ca() -> Result<CertificateAuthority> {
     let name = format!("Janus CA {}", Uuid::new_v4().simple());
     CertificateAuthority::generate(&name).context("cannot create a CA")

@@ -187,25 +187,31 @@ check_edit() {
 # install_file PART FILE TARGET: keeps the permissions of TARGET and, unless it holds a key, its previous version.
 install_file() {
     if stays "$2" "$3"; then return 0; fi
-    if [ ! -e "$3" ]; then
-        case $1:$2 in
-        trust:* | keys:*) contents "$2" | install -m 640 -g janus /dev/stdin "$3.new" ;;
-        *:zookeeper-jaas.conf) contents "$2" | install -m 640 -g zookeeper /dev/stdin "$3.new" ;;
-        *) contents "$2" | install -m 644 /dev/stdin "$3.new" ;;
-        esac
-        sync "$3.new"
-        mv "$3.new" "$3"
-    elif ! is_current "$2" "$3"; then
-        if [ "$1" != keys ] || is_edited "$2" "$3"; then cp -p "$3" "$3.old"; fi
-        cp -p "$3" "$3.new"
+    if ! is_current "$2" "$3"; then
+        if [ -e "$3" ]; then
+            if [ "$1" != keys ] || is_edited "$2" "$3"; then cp -p "$3" "$3.old"; fi
+            cp -p "$3" "$3.new"
+        else
+            case $1:$2 in
+            trust:* | keys:*) install -m 640 -g janus /dev/null "$3.new" ;;
+            *:zookeeper-jaas.conf) install -m 640 -g zookeeper /dev/null "$3.new" ;;
+            *) install -m 644 /dev/null "$3.new" ;;
+            esac
+        fi
+        if [ "$2" = "$1.properties" ] && grep -qE '^[^#!=]*(password|jaas\.config|keystore\.key) *[=:]' "$2"; then
+            chgrp janus "$3.new"
+            chmod o= "$3.new"
+        fi
         contents "$2" >"$3.new"
         sync "$3.new"
+        if [ -e "$3" ]; then
+            case $1:$2 in
+            *:jaas.conf | *.properties) echo "updated $3; janus status shows whether a restart is pending" >&2 ;;
+            trust:* | keys:* | other:*) echo "updated $3" >&2 ;;
+            *) echo "updated $3; restart its server to apply the change" >&2 ;;
+            esac
+        fi
         mv "$3.new" "$3"
-        case $1:$2 in
-        *:jaas.conf | *.properties) echo "updated $3; janus status shows whether a restart is pending" >&2 ;;
-        trust:* | keys:* | other:*) echo "updated $3" >&2 ;;
-        *) echo "updated $3; restart its server to apply the change" >&2 ;;
-        esac
     fi
     record_original "$@"
 }

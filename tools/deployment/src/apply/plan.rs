@@ -243,7 +243,10 @@ impl Planner<'_> {
                 if state.changes(part).next().is_some() || state.unconfirmed.contains(&part) {
                     let servers = self.servers.iter().filter(|it| it.host == **host);
                     let restarts = servers.filter(|it| self.loads_only_by_restart(it, part));
-                    let restarts = restarts.cloned().collect();
+                    let restarts = Vec::from_iter(restarts.cloned());
+                    if part == Part::Keys && !restarts.is_empty() {
+                        self.plan_package(host);
+                    }
                     self.plan.steps.push(Step::Credentials {
                         host: (*host).clone(),
                         part,
@@ -266,11 +269,16 @@ impl Planner<'_> {
                 file.keys().filter(|it| file.get(it).is_some_and(|it| it.contains(&path)));
             keys.any(|key| !unit.reports_reloads || !key.ends_with("store.location"))
         };
+        let has_new_password = || {
+            let next = self.wanted.properties(&server.host, role).unwrap_or_default();
+            changed_keys(&file, &next).iter().any(|it| it.ends_with(".password"))
+        };
         self.cluster.is_some()
             && role != Role::ZooKeeper
             && unit.is_running
             && (state.changes(part).any(|it| is_read_once(&it.name))
-                || state.unconfirmed.contains(&part) && !unit.reports_reloads)
+                || state.unconfirmed.contains(&part) && !unit.reports_reloads
+                || part == Part::Keys && has_new_password())
     }
 
     fn plan_starts(&mut self, servers: Vec<Server>) {
@@ -296,6 +304,12 @@ impl Planner<'_> {
 
     fn plan_running_server(&mut self, server: Server) {
         let (state, part) = (&self.states[&server.host], Part::Server(server.role()));
+        let is_restarted = self.plan.steps.iter().any(|it| {
+            matches!(it, Step::Credentials { part: Part::Keys, restarts, .. } if restarts.contains(&server))
+        });
+        if is_restarted {
+            return;
+        }
         if self.needs_restart(&server) {
             if server.role() != Role::ZooKeeper {
                 self.plan_package(&server.host);

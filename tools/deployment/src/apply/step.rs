@@ -22,7 +22,8 @@ pub struct Server {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Installs credentials, and waits until the servers have loaded them. Those in `restarts` load
-    /// them only by a restart.
+    /// them only by a restart. With [`Part::Keys`], they also get their own files, which may have the
+    /// passwords.
     Credentials {
         host: String,
         part: Part,

@@ -101,7 +101,9 @@ impl World {
 
     fn try_plan(&self) -> Result<Plan, Refusal> {
         let (wanted, mut hosts) = (self.wanted(), self.hosts.clone());
-        wanted.files.keys().for_each(|name| drop(hosts.entry(name.clone()).or_default()));
+        for name in wanted.files.keys() {
+            hosts.entry(name.clone()).or_default();
+        }
         let inspected = hosts.clone();
         for (host, state) in &mut hosts {
             let files =
@@ -328,6 +330,13 @@ fn a_server_that_cannot_confirm_a_reload_is_restarted() {
             "install the keys on c, and restart controller 103 and broker 3",
         ]
     );
+    // A key store and its password change with one restart.
+    world.set("ssl.keystore.password=new");
+    let steps = world.steps();
+    assert!(
+        steps.len() == 3 && steps.iter().all(|it| it.contains("restart controller")),
+        "{steps:?}"
+    );
 }
 
 #[test]
@@ -360,6 +369,17 @@ fn every_stage_of_a_new_ca_is_installed_before_the_next() {
     // All stages at once would cut the servers off from each other.
     world.hosts = before;
     assert!(world.refusal().contains("drops an authority"));
+}
+
+#[test]
+fn a_directory_that_was_moved_uses_its_own_certificates() {
+    let (world, parent) = (World::blank(Mode::Raft), tempfile::tempdir().unwrap());
+    let moved = parent.path().join("caf\u{e9} 2");
+    fs::rename(world.directory.path(), &moved).unwrap();
+    Wanted::read(&moved, Deployment::update(&moved, UpdateOptions::default()).unwrap()).unwrap();
+    admin_client::Credentials::read(&moved.join("client.properties")).unwrap();
+    let librdkafka = fs::read_to_string(moved.join("librdkafka.properties")).unwrap();
+    assert!(librdkafka.contains(&format!("={}/ca.pem", moved.display())), "{librdkafka}");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use super::host::{HostConnection, HostState};
 use super::remote::RemoteError;
 use super::step::Server;
 use crate::edits::{CONNECT, VOTERS};
-use crate::secure::DEDICATED_ENSEMBLE;
+use crate::secure::{DEDICATED_ENSEMBLE, follow_move};
 use crate::{CaStage, Deployment, Host, NewCa, Package};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -50,6 +50,7 @@ pub(super) fn mode_of(file: &PropertiesFile) -> Mode {
 impl Wanted {
     /// Reads the files once, so that an edit during a run is left to the next one.
     pub fn read(directory: &Path, deployment: Deployment) -> Result<Self> {
+        follow_move(directory)?;
         let new_ca = NewCa::read(directory)?;
         new_ca.iter().try_for_each(|it| it.add_to_trust_stores(directory))?;
         let mut wanted = Self {
@@ -66,6 +67,12 @@ impl Wanted {
         let removed = wanted.removed_hosts().map(|it| it.name.clone());
         wanted.unforgotten = removed.filter(|it| wanted.host_directory(it).exists()).collect();
         Ok(wanted)
+    }
+
+    /// The administrator's trust store as it will be without the old CA.
+    pub fn final_trust_store(&self) -> Result<String> {
+        let new = NewCa::read(&self.directory)?.context("the new CA is gone")?;
+        Ok(new.without_old_authority(&util::text::read(self.directory.join("ca.pem"))?))
     }
 
     pub fn advance_ca(&mut self) -> Result<()> {

@@ -11,7 +11,7 @@ use deployment::apply::{
 };
 use deployment::{Deployment, UpdateOptions};
 use futures::future::join_all;
-use health::{Role, Status};
+use health::{Health, Role, Status};
 use serde_json::json;
 use util::UsageError;
 use util::words::list;
@@ -163,7 +163,11 @@ impl Apply {
         let hosts = BTreeMap::from_iter(all_or_errors(join_all(staged).await)?);
         let plan = Plan::new(wanted, &hosts, cluster.as_ref(), self.allow_downtime);
         let plan = plan.map_err(|refusal| match refusal {
-            Refusal::ClusterUnreachable => anyhow!("{refusal}: {}", silence_cause(&status)),
+            Refusal::ClusterUnreachable => anyhow!(
+                "{refusal}: {}\nIf changed files are the remedy, --allow-downtime restarts their servers \
+                 all at once",
+                silence_cause(&status)
+            ),
             refusal => refusal.into(),
         })?;
         let seen = Observation { options, hosts, status, cluster };
@@ -240,7 +244,8 @@ async fn observe_cluster(
 
 pub(super) fn silence_cause(status: &Status) -> String {
     let unchecked = status.unchecked.iter().map(ToString::to_string);
-    let cause = status.problems.iter().cloned().chain(unchecked).next();
+    let failure = status.problems.first().filter(|_| status.health == Health::Failing).cloned();
+    let cause = failure.into_iter().chain(unchecked).chain(status.problems.clone()).next();
     cause.unwrap_or_else(|| "no controller is active".into())
 }
 

@@ -1,5 +1,6 @@
 //! Gives servers new files for `janus deploy apply`, and their previous ones if they do not work.
 
+use admin_client::{Bootstrap, Credentials, Resource};
 use anyhow::{Context, Error, Result, anyhow, bail, ensure};
 use deployment::Package;
 use deployment::apply::{HostConnection, Part, RemoteError, Server, Wanted};
@@ -53,7 +54,8 @@ impl ServerChanges<'_> {
         let host = &self.connections[name];
         host.replace(part).await?;
         let since_ms = host.now_ms().await?;
-        for role in self.seen.hosts[name].reloading_servers() {
+        let reloading = self.seen.hosts[name].reloading_servers();
+        for role in reloading.filter(|role| restarts.iter().all(|it| it.role() != *role)) {
             if let Err(error) = self.wait_until_reloaded(host, role, since_ms).await {
                 host.restore(part).await?;
                 bail!("{error:#}\n{name} has its previous files again");
@@ -61,8 +63,14 @@ impl ServerChanges<'_> {
         }
         for server in restarts {
             let before = self.restarts.wait_until_it_can_stop(server.id).await?;
+            let (own, mut parts) = (Part::Server(server.role()), vec![part]);
+            if part == Part::Keys {
+                host.replace(own).await?;
+                parts.extend(server_parts(server));
+            }
             let started = (server, host.restart(server.role()).await?);
-            self.verify(started, before, &[part]).await?;
+            self.verify(started, before, &parts).await?;
+            host.confirm(own).await?;
         }
         // Servers that report nothing are restarted once the cluster responds.
         if self.seen.cluster.is_some() {
@@ -172,7 +180,7 @@ impl ServerChanges<'_> {
         let (server, connections) = (started.0, self.connections);
         let serves = async {
             self.wait_until_up(server, before).await?;
-            self.check_followers_can_connect(server).await?;
+            self.check_reachable(server).await?;
             let brokers = self.restarts.probe.status().await?;
             // Replicas on a broker that is down would never catch up.
             let all_are_up =
@@ -212,7 +220,7 @@ impl ServerChanges<'_> {
     async fn wait_until_started(&mut self, server: &Server) -> Result<()> {
         if server.role() != Role::Controller {
             self.wait_until_up(server, None).await?;
-            return self.check_followers_can_connect(server).await;
+            return self.check_reachable(server).await;
         }
         let mut wait = self.restarts.wait_policy.start();
         loop {
@@ -226,8 +234,13 @@ impl ServerChanges<'_> {
         }
     }
 
-    /// A broker that has caught up has only shown that it reaches the others.
-    async fn check_followers_can_connect(&self, server: &Server) -> Result<()> {
+    /// Checks that clients and followers can use a broker. Being up shows only that it reaches the
+    /// controller.
+    pub(super) async fn check_reachable(&mut self, server: &Server) -> Result<()> {
+        if server.role() != Role::Broker {
+            return Ok(());
+        }
+        self.check_login(server, &self.seen.options.credentials()).await?;
         let mut others = self.seen.hosts.iter().filter(|it| *it.0 != server.host);
         let follower = others.find(|it| it.1.is_running(Role::Broker)).map(|it| it.0);
         let Some((host, port)) = &server.replication else { return Ok(()) };
@@ -237,6 +250,22 @@ impl ServerChanges<'_> {
             }
             result => Ok(result?),
         }
+    }
+
+    pub(super) async fn check_login(
+        &mut self,
+        broker: &Server,
+        credentials: &Credentials,
+    ) -> Result<()> {
+        let status = self.restarts.probe.status().await?;
+        let own = status.brokers.iter().find(|it| it.id == broker.id.id);
+        let own = own.map(|it| config::address::format_host_port(&it.host, it.port));
+        let own = Bootstrap::new(own.unwrap_or(broker.endpoint.clone()), credentials);
+        let used = async {
+            let mut client = self.seen.options.connect_to(&own).await?;
+            client.describe_configs(&Resource::broker(broker.id.id)).await
+        };
+        used.await.map(drop).with_context(|| format!("{broker} does not serve the administrator"))
     }
 
     /// Like [`Self::roll_back`], and also for those of `servers` that are not up, which may have the
@@ -294,18 +323,18 @@ impl ServerChanges<'_> {
             }
             return Ok("It is new, so it has no previous files".into());
         }
-        let status = self.restarts.probe.status().await?;
+        // The server's new files may be why the cluster cannot be checked.
+        let status = self.restarts.probe.status().await.unwrap_or_default();
         if role != Role::ZooKeeper
             && status.is_up(server.id)
             && host.invocation(role).await?.is_some()
+            && let Ok(check) = self.restarts.probe.can_stop(server.id, self.allow_downtime).await
+            && !check.blockers.is_empty()
         {
-            let check = self.restarts.probe.can_stop(server.id, self.allow_downtime).await?;
-            if !check.is_safe() {
-                return Ok(format!(
-                    "It keeps the new files, because it cannot stop: {}",
-                    check.reason()
-                ));
-            }
+            return Ok(format!(
+                "It keeps the new files, because it cannot stop: {}",
+                check.reason()
+            ));
         }
         for part in parts {
             host.restore(*part).await?;

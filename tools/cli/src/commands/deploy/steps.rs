@@ -1,6 +1,8 @@
 //! Carries out the steps of `janus deploy apply` that change the cluster's members and mode.
 
+use admin_client::Credentials;
 use anyhow::{Context, Result, bail, ensure};
+use deployment::CaStage;
 use deployment::apply::{ClusterState, Part, Server, Step, Wanted};
 use health::{BrokerState, ControllerRole, Health, Mode, Role, ServerId};
 use indicatif::ProgressBar;
@@ -82,6 +84,7 @@ impl<'a> Executor<'a> {
             up.with_context(|| {
                 format!("{server} has its files, but is not up; see `janus status`")
             })?;
+            self.servers.check_reachable(&server).await?;
         }
         Ok(())
     }
@@ -147,11 +150,27 @@ impl<'a> Executor<'a> {
                 hosts[host].confirm(Part::Package).await?;
             }
             Step::Forget { host } => wanted.forget(host)?,
-            Step::AdvanceCa(_) => {
+            Step::AdvanceCa(stage) => {
                 self.wait_until_all_are_up(wanted).await?;
                 self.servers.wait_until_all_have_reloaded(wanted).await?;
+                if *stage == CaStage::Signed {
+                    self.check_old_ca_is_unused(wanted).await?;
+                }
                 wanted.advance_ca()?;
             }
+        }
+        Ok(())
+    }
+
+    async fn check_old_ca_is_unused(&mut self, wanted: &Wanted) -> Result<()> {
+        let file =
+            self.seen.options.absolute_command_config()?.context("client.properties is missing")?;
+        let credentials = Credentials::read_trusting(&file, &wanted.final_trust_store()?)?;
+        for broker in wanted.servers().iter().filter(|it| it.role() == Role::Broker) {
+            self.servers.check_login(broker, &credentials).await.context(
+                "a key store of your own may still need the old CA; issue it again with ca-next.pem \
+                 and ca-next-key.pem",
+            )?;
         }
         Ok(())
     }
