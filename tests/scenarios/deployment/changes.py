@@ -97,6 +97,8 @@ def removed_host(deployment):
     for topic, count in ((TOPIC, 3), (single, 1)):
         for partition in deployment.janus(f"topics describe {topic}")[0]["partitions"]:
             assert len(partition["replicas"]) == count and broker not in partition["replicas"], partition
+    # It would keep its new broker from restarting.
+    deployment.janus(f"topics delete {single} --yes")
     assert fourth.has("/var/lib/janus/broker/meta.properties"), "the broker's directory was deleted"
 
 

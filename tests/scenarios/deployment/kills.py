@@ -15,7 +15,7 @@ from load import Load
 KILLS = int(os.environ.get("JANUS_KILLS", "20"))
 SEED = int(os.environ.get("JANUS_KILLS_SEED", time.time()))
 # In seconds: how long a kind of change is assumed to take until it has been seen.
-FIRST_GUESS = 10
+FIRST_GUESS = 25
 # Each ends with the hosts, roles and mode with which it began.
 SEQUENCES = [
     [changes.setting],

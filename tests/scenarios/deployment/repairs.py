@@ -2,7 +2,7 @@
 
 import changes
 import state
-from deployment import BROKER, CONTROLLER, on_each, set_property, step
+from deployment import BROKER, CONTROLLER, ZOOKEEPER, Deployment, on_each, set_property, step
 from harness.programs import run
 from load import Load
 from machines import eventually
@@ -76,7 +76,20 @@ def by_hand(root, machines):
 
 
 def stopped_cluster(root, machines):
-    deployment = changes.deploy(root, machines)
+    """In ZooKeeper mode, where two empty servers would make the third one drop its data."""
+    deployment = Deployment(root, machines, "--mode", "zookeeper")
+    deployment.mode, deployment.ensemble = "zookeeper", machines[:3]
+    with step("first start"), changes.first_start(deployment):
+        deployment.apply()
+    with step("a directory with data is omitted"), no_change(machines):
+        deployment.set("log.dirs", "/srv/disk")
+        assert "--abandon-directories" in deployment.try_apply("--overwrite").stderr
+    with step("a disk is added, and ZooKeeper gets a setting"):
+        deployment.set("log.dirs", "/var/lib/janus/broker,/srv/disk")
+        for machine in machines:
+            set_property(deployment.file(machine, "zoo.cfg"), "syncLimit", 20)
+        assert restarted_by(deployment) == {(it.name, unit) for it in machines for unit in (BROKER, ZOOKEEPER)}
+        assert all(it.has("/srv/disk/meta.properties") for it in machines)
     with step("all brokers fail at once"):
         on_each(machines, lambda it: it.run(f"systemctl stop {BROKER} {CONTROLLER}"))
         for machine in machines:
@@ -85,6 +98,6 @@ def stopped_cluster(root, machines):
         state.check_cluster(deployment)
     with step("two of three machines are lost"):
         on_each(machines[1:], lambda it: it.replace())
-        machines[0].run(f"systemctl stop {BROKER} {CONTROLLER}")
+        machines[0].run(f"systemctl disable --now {BROKER} {CONTROLLER} {ZOOKEEPER}")
         with no_change(machines):
             deployment.rejects("lost-machines")

@@ -69,6 +69,13 @@ def upgrade(root, machines, kind, prepare=lambda deployment: None):
             check_cache_setting(deployment, load)
         with step("nothing to do"):
             state.check_nothing_to_do(deployment)
+        if kind == "deb":
+            with step("rollback"):
+                deployment.edit("deploy update --package", packages.previous().file(kind))
+                deployment.apply()
+                deployment.release = packages.previous()
+                state.check_planned(deployment)
+                load.continues()
 
 
 def tarball(root, machines):

@@ -5,16 +5,17 @@
 #   --overwrite  like --update, and replaces files that were edited on this host or that list other data directories
 #   --format     also formats new or replaced disks
 #   --no-start   does not call systemd
-# `janus deploy apply` uses two more flags. With them, an edit on this host is an error for every file:
+# `janus deploy apply` uses three more flags. With the first two, an edit on this host is an error for every file:
 #   --plan       checks everything, prints the changes, and changes nothing
 #   --only=PART  installs only the files of one part: trust, keys, zookeeper, controller, broker or other
+#   --abandon    accepts files that list other data directories, which --overwrite then does not
 set -eu
 cd "$(dirname "$0")"
 fail() {
     echo "error: $1" >&2
     exit 1
 }
-update=false overwrite=false format=false start=true strict=false plan=false only=''
+update=false overwrite=false format=false start=true strict=false plan=false only='' abandon=false
 overwrite_command="$0 --overwrite" origin=$PWD
 for flag; do
     case $flag in
@@ -23,11 +24,18 @@ for flag; do
     --format) format=true ;;
     --no-start) start=false ;;
     --plan) update=true start=false strict=true plan=true ;;
+    --abandon) abandon=true ;;
     --only=?*) update=true start=false strict=true only=${flag#*=} ;;
     *) fail "usage: $0 [--update | --overwrite] [--format] [--no-start]" ;;
     esac
 done
-if $strict; then overwrite_command='janus deploy apply --overwrite' origin=hosts/$(cat host); fi
+abandon_command=$overwrite_command
+if $strict; then
+    overwrite_command='janus deploy apply --overwrite' abandon_command='janus deploy apply --abandon-directories'
+    origin=hosts/$(cat host)
+else
+    abandon=$overwrite
+fi
 umask 022
 # The units do not get the shell's settings, so this script must not act on them either.
 for variable in $(env | sed -n 's/^\(KAFKA_[A-Za-z0-9_]*\)=.*/\1/p'); do
@@ -206,7 +214,7 @@ install_file() {
         sync "$3.new"
         if [ -e "$3" ]; then
             case $1:$2 in
-            *:jaas.conf | *.properties) echo "updated $3; janus status shows whether a restart is pending" >&2 ;;
+            *:jaas.conf | *.properties) echo "updated $3; restart its server if janus status says so, or if it runs 0.4.0" >&2 ;;
             trust:* | keys:* | other:*) echo "updated $3" >&2 ;;
             *) echo "updated $3; restart its server to apply the change" >&2 ;;
             esac
@@ -232,15 +240,15 @@ directories() {
 
 # keeps_data CONFIG: fails if installing CONFIG would leave a server's data behind.
 keeps_data() {
-    if [ ! -e "/etc/janus/$1" ] || $overwrite; then return 0; fi
+    if [ ! -e "/etc/janus/$1" ] || $abandon; then return 0; fi
     kept=$(directories "$1")
     janus deploy directories --output plain "/etc/janus/$1" | while IFS= read -r path; do
         [ ! -e "$path/meta.properties" ] || printf '%s\n' "$kept" | grep -qxF "$path" ||
-            fail "$1 no longer lists $path, which has data; add it, or run $overwrite_command to go on without it"
+            fail "$1 no longer lists $path, which has data; add it, or run $abandon_command to go on without it"
     done
     key='^ *metadata\.log\.dir'
     [ "$1" != controller.properties ] || [ "$(grep "$key" "$1")" = "$(grep "$key" "/etc/janus/$1")" ] ||
-        fail "$1 changes metadata.log.dir; stop the controller, move its data, and run $overwrite_command"
+        fail "$1 changes metadata.log.dir; stop the controller, move its data, and run $abandon_command"
 }
 
 # new_disks ROLE: prints the unformatted directories that the installed file does not list.
@@ -276,7 +284,10 @@ check_server() {
     checker=$(command -v janus)
     "$checker" deploy check --help >/dev/null 2>&1 || checker=$prefix/bin/janus
     if ! "$checker" deploy check --help >/dev/null 2>&1; then
-        ! $strict || fail 'this release of Janus cannot check the files; name a newer one with janus deploy update --package'
+        for file in "$1.properties" $credentials; do
+            ! $strict || cmp -s "$file" "/etc/janus/$file" ||
+                fail "this release of Janus cannot check $file; name a newer one with janus deploy update --package"
+        done
         return 0
     fi
     group=root staged=$work/$1

@@ -71,7 +71,9 @@ do_inspect() {
     for role in zookeeper controller broker; do
         is_installed $role || continue
         echo "installed $role"
-        [ "$(property $role UnitFileState)" != enabled ] || echo "enabled $role"
+        # A unit is enabled at its first start.
+        [ "$(property $role UnitFileState)" != enabled ] || echo "started $role"
+        [ $role != zookeeper ] || [ ! -d /var/lib/zookeeper/version-2 ] || echo "started $role"
         [ "$(property $role ActiveState)" = active ] || continue
         echo "running $role"
         if is_outdated $role; then echo "outdated $role"; fi

@@ -55,8 +55,7 @@ pub struct HostState {
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Unit {
-    /// A unit is enabled when it is first started.
-    pub is_enabled: bool,
+    pub has_ever_run: bool,
     pub is_running: bool,
     /// Whether the process was started from another program, unit or configuration than those on disk.
     pub is_outdated: bool,
@@ -73,11 +72,18 @@ pub(super) struct ChangedFile {
     pub target: String,
 }
 
+/// What the operator allows the new files to discard.
+#[derive(Clone, Copy, Debug)]
+pub struct Consent {
+    pub overwrites_edits: bool,
+    pub abandons_directories: bool,
+}
+
 /// A locked host.
 pub struct HostConnection {
     session: Session,
-    /// The start script's flag that replaces edited files, or nothing.
-    overwrite: &'static str,
+    /// The flags for the start script.
+    flags: String,
     /// What unpacking the deployment's package has shown, while the host lacks it.
     unpacked: tokio::sync::Mutex<Option<Option<String>>>,
 }
@@ -144,7 +150,7 @@ impl HostState {
                 }
                 (_, Some(Part::Server(role))) => {
                     let unit = self.units.entry(role).or_default();
-                    unit.is_enabled |= word == "enabled";
+                    unit.has_ever_run |= word == "started";
                     unit.is_running |= word == "running";
                     unit.is_outdated |= word == "outdated";
                     unit.reports_reloads |= word == "reloads";
@@ -156,10 +162,18 @@ impl HostState {
 }
 
 impl HostConnection {
-    /// `template` is a shell command with `{host}`. With `overwrite`, edits on the host are replaced.
-    pub async fn open(template: &str, host: &str, overwrite: bool) -> Result<Self, RemoteError> {
+    /// `template` is a shell command with `{host}`.
+    pub async fn open(template: &str, host: &str, consent: Consent) -> Result<Self, RemoteError> {
         let (session, unpacked) = (Session::open(template, host).await?, Default::default());
-        Ok(Self { session, overwrite: if overwrite { "--overwrite" } else { "" }, unpacked })
+        let flags = [
+            (consent.overwrites_edits, "--overwrite "),
+            (consent.abandons_directories, "--abandon"),
+        ];
+        Ok(Self {
+            session,
+            flags: flags.iter().filter(|it| it.0).map(|it| it.1).collect(),
+            unpacked,
+        })
     }
 
     pub async fn close(self) {
@@ -188,7 +202,7 @@ impl HostConnection {
         for (name, contents) in files {
             self.session.put(&format!("files/{name}"), contents.clone()).await?;
         }
-        let reply = self.session.call(format!("plan {}", self.overwrite)).await?;
+        let reply = self.session.call(format!("plan {}", self.flags)).await?;
         state.read_report(&reply.stdout);
         let warnings = reply.stderr.lines().filter_map(|it| it.strip_prefix("warning: "));
         state.warnings = warnings.map(String::from).collect();
@@ -207,7 +221,7 @@ impl HostConnection {
 
     /// Installs all files of a new host, and formats its directories.
     pub async fn set_up(&self) -> Result<(), RemoteError> {
-        self.call(format!("setup {}", self.overwrite)).await.map(drop)
+        self.call(format!("setup {}", self.flags)).await.map(drop)
     }
 
     pub async fn install_package(&self, package: &Package) -> Result<(), RemoteError> {
@@ -216,12 +230,12 @@ impl HostConnection {
 
     /// Installs files that no server has to load.
     pub async fn install(&self, part: Part) -> Result<(), RemoteError> {
-        self.call(format!("install {part} {}", self.overwrite)).await.map(drop)
+        self.call(format!("install {part} {}", self.flags)).await.map(drop)
     }
 
     /// Installs files, and keeps the previous ones until [`Self::confirm`] or [`Self::restore`].
     pub async fn replace(&self, part: Part) -> Result<(), RemoteError> {
-        self.call(format!("replace {part} {}", self.overwrite)).await.map(drop)
+        self.call(format!("replace {part} {}", self.flags)).await.map(drop)
     }
 
     pub async fn confirm(&self, part: Part) -> Result<(), RemoteError> {

@@ -23,7 +23,7 @@ mod tests;
 mod wanted;
 
 pub use cluster::ClusterState;
-pub use host::{HostConnection, HostState, Part};
+pub use host::{Consent, HostConnection, HostState, Part};
 pub use plan::{HostChanges, Plan, Refusal};
 pub use remote::{DEFAULT_REMOTE_COMMAND, RemoteError, insert_host};
 pub use step::{Server, Step};

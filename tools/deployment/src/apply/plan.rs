@@ -157,8 +157,8 @@ impl Planner<'_> {
     fn plan_first_response(&mut self, allow_downtime: bool) -> Result<(), Refusal> {
         let is_new = |it: &Server| !self.states[&it.host].is_installed(it.role());
         let mut units = self.states.values().flat_map(|it| it.units.values());
-        let is_first = units.all(|it| !it.is_enabled && !it.is_running);
-        // New controllers could form an empty quorum next to the survivor that has the metadata.
+        let is_first = units.all(|it| !it.has_ever_run && !it.is_running);
+        // New servers could form an empty quorum or ensemble next to the survivor that has the metadata.
         let controllers = self.servers.iter().filter(|it| it.role() == Role::Controller);
         let (new, old): (Vec<_>, Vec<_>) = controllers.partition(|it| is_new(it));
         if !is_first && new.len() >= old.len() {

@@ -59,7 +59,7 @@ impl World {
             }
             let reports_reloads = server.role() != Role::ZooKeeper;
             let unit =
-                Unit { is_enabled: true, is_running: true, is_outdated: false, reports_reloads };
+                Unit { has_ever_run: true, is_running: true, is_outdated: false, reports_reloads };
             state.units.insert(server.role(), unit);
             let member = Member { is_running: true, is_up: true, ..Member::default() };
             members.extend(reports_reloads.then_some((server.id, member)));

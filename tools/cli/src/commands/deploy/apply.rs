@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
 use deployment::apply::{
-    ClusterState, DEFAULT_REMOTE_COMMAND, HostConnection, HostState, Plan, Refusal, Step, Wanted,
+    ClusterState, Consent, DEFAULT_REMOTE_COMMAND, HostConnection, HostState, Plan, Refusal, Step,
+    Wanted,
 };
 use deployment::{Deployment, UpdateOptions};
 use futures::future::join_all;
@@ -45,9 +46,12 @@ pub(crate) struct Apply {
     /// Shell command that runs a program on {host}, as root or as a user with sudo [default: ssh {host}]
     #[arg(long, value_name = "COMMAND")]
     remote_command: Option<String>,
-    /// Replace files that were edited on a host, or that list other data directories
+    /// Replace files that were edited on a host
     #[arg(long)]
     overwrite: bool,
+    /// Accept files that no longer list a directory with data; the directory stays on its disk
+    #[arg(long)]
+    abandon_directories: bool,
     /// Accept downtime that a lack of redundancy makes unavoidable, as for a topic with one replica
     #[arg(long)]
     allow_downtime: bool,
@@ -184,8 +188,12 @@ impl Apply {
         all: &mut Connections,
     ) -> Result<()> {
         let command = self.remote_command.as_deref().unwrap_or(DEFAULT_REMOTE_COMMAND);
+        let consent = Consent {
+            overwrites_edits: self.overwrite,
+            abandons_directories: self.abandon_directories,
+        };
         for name in names.iter().filter(|it| !all.contains_key(*it)).collect::<Vec<_>>() {
-            let connection = match HostConnection::open(command, name, self.overwrite).await {
+            let connection = match HostConnection::open(command, name, consent).await {
                 Err(error) if wanted.deployment.hosts.iter().all(|it| it.name != *name) => bail!(
                     "{error}\nIf that machine is lost for good, delete {}",
                     wanted.host_directory(name).display()
