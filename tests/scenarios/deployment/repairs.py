@@ -6,7 +6,6 @@ from deployment import BROKER, CONTROLLER, ZOOKEEPER, Deployment, on_each, set_p
 from harness.programs import run
 from load import Load
 from machines import eventually
-from mistakes import PORT_IS_TAKEN
 from state import no_change
 
 
@@ -45,7 +44,8 @@ def by_hand(root, machines):
             deployment.set("sasl.enabled.mechanisms", "SCRAM-SHA-256")
             deployment.rejects("authenticate", "runs again")
             deployment.set("sasl.enabled.mechanisms", None)
-            state.check_nothing_to_do(deployment)
+            # The controller of that broker's host has had the setting too.
+            assert [unit for _, unit in restarted_by(deployment)] == [CONTROLLER]
         with step("a key store and its password, from a config provider"):
             for password in ("first-password", "second-password"):
                 use_own_key_store(deployment, last, password)
@@ -94,7 +94,7 @@ def stopped_cluster(root, machines):
         on_each(machines, lambda it: it.run(f"systemctl stop {BROKER} {CONTROLLER}"))
         for machine in machines:
             set_property(deployment.file(machine, "broker.properties"), "janus.metrics.listener", "0.0.0.0:22")
-        deployment.rejects(PORT_IS_TAKEN, *(f"{it.name} runs again" for it in machines))
+        deployment.rejects("cannot bind", *(f"{it.name} runs again" for it in machines))
         state.check_cluster(deployment)
     with step("two of three machines are lost"):
         on_each(machines[1:], lambda it: it.replace())
