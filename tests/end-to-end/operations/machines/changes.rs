@@ -51,8 +51,7 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
         let error = machines.shell(1, without_disk).run().expect_failure(1);
         assert!(error.contains("no longer lists /disk1"), "{error}");
 
-        let without_keys =
-            "cp broker.properties saved; echo ssl.keystore.location=/none >>broker.properties
+        let without_keys = "cp broker.properties saved; sed -i s/server.pem/none/ broker.properties
             ./start --update && status=0 || status=$?; mv saved broker.properties; exit $status";
         let error = machines.shell(1, without_keys).run().expect_failure(1);
         assert!(error.contains("the broker cannot run with its new files"), "{error}");
