@@ -51,7 +51,8 @@ fn a_source_from_a_backup_stops_the_topic_and_resume_keeps_the_lost_records_as_s
         // These get the offsets, the leader epoch and the batch size of the lost records.
         produce(source, "orders", 0, 70..90);
         produce(source, "equal", 0, 30..40);
-        let _copier = mirror.start_copier("--topics .*");
+        // The restored source lacks the group, so a copier that selected it would delete its copy.
+        let _copier = mirror.start_copier("--topics .* --exclude-groups billing");
         for topic in ["orders", "shorter"] {
             mirror.wait_for_stop(topic, "diverged");
             assert_eq!(read(target, topic, "%s"), sorted(0..50));
