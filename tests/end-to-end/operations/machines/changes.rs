@@ -115,7 +115,10 @@ fn soak_a_removed_broker_stays_away_and_a_certificate_is_renewed() {
         assert_ne!(certificate(), old);
         machines.run_admin_script(1, "./start; systemctl restart janus-controller");
         assert!(!machines.is_running(1, "janus-broker"));
-        let status = machines.wait_for_status("all is well", |it| it["problems"] == json!([]));
+        let status = machines.wait_for_status("only the racks of two brokers are missing", |it| {
+            let reasons = it["reasons"].as_array().unwrap();
+            reasons.len() == 1 && reasons[0]["condition"] == "broker_without_rack"
+        });
         assert_eq!(status["brokers"].as_array().unwrap().len(), 3);
     });
 }

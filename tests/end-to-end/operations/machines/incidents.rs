@@ -213,6 +213,8 @@ fn lose_and_recover_store(operator: &Operator<'_>) {
 #[ignore = "make soak"]
 fn soak_lost_quorum_with_running_and_with_restarted_brokers() {
     with_operator(Mode::Raft, |operator| {
+        // The runbook starts all controllers, and says that those without a disk exit again.
+        operator.machines.allow_logged_error("/var/lib/janus/controller is not formatted");
         operator.lose_disks(&[2, 3], CONTROLLER);
         operator.recover_quorum();
         operator.lose_disks(&[2, 3], CONTROLLER);

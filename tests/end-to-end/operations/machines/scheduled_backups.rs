@@ -14,11 +14,12 @@ fn update(machines: &Machines) -> Program {
     janus("deploy update --out").argument(machines.deployment_dir())
 }
 
-/// Installs a machine's files, and returns the calls of `systemctl`.
+/// Installs a machine's files, and returns the calls of `systemctl` that change something.
 fn install(machines: &Machines, number: usize, flag: &str) -> String {
     machines.copy_files(number);
     machines.run_admin_script(number, &format!("./start {flag}"));
-    fs::read_to_string(machines.root(number).join("srv/systemctl")).unwrap()
+    let calls = fs::read_to_string(machines.root(number).join("srv/systemctl")).unwrap();
+    calls.split_inclusive('\n').filter(|it| !it.starts_with("show ")).collect()
 }
 
 /// The service's command as a shell script. Within double quotes, only `%` and `$` differ.
@@ -78,7 +79,8 @@ fn soak_a_deployment_gets_and_loses_a_backup_timer() {
         update(machines).split_args("--no-backup").run_successfully();
         let calls = install(machines, 1, "--update");
         assert_eq!(calls, "disable --now janus-backup.timer\ndaemon-reload\n");
-        let left = "find /etc/janus /etc/systemd/system -name 'janus-backup*'\n\
+        assert_eq!(shell(&format!("cat {UNITS}.timer.old")).run_successfully(), "own\n");
+        let left = "find /etc/janus /etc/systemd/system -name 'janus-backup*' ! -name '*.old'\n\
                     sed -n /janus.backup/p /etc/janus/broker.properties";
         assert_eq!(shell(left).run_successfully(), "");
 
