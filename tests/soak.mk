@@ -15,7 +15,7 @@ export JANUS_LEVEL_1_BIN_DIR ?= $(HOME)/.cache/janus/release-$(LEVEL_1)
 # New seeds, full sizes and repetition: hours.
 soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
 	@$(STAGES) soak-seeds soak-lifetime soak-model switch-kills soak-tests stress differential stream-processors adoption \
-	    adoption-kraft mirror mirror-scenarios deployment-scenarios dashboards kubernetes
+	    adoption-kraft mirror mirror-scenarios deployment-scenarios lab-scenarios dashboards kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-simulation
@@ -62,6 +62,14 @@ deployment-scenarios: build-test-programs tools-clients ## Deploy, change and up
 	tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR)
 	JANUS_BIN_DIR=$(TESTING) $(PYTHON_HARNESS) $(PYTHON_HOME)/bin/python -B -u \
 	    tests/scenarios/deployment/scenario.py $(SOAK)/deployment $(FLAGS)
+
+# FLAGS=--help lists the scenarios. The seeds resume on the same commit.
+lab-scenarios: build-test-programs tools-clients ## Check what `janus lab test` says about 60 generated services
+	@deploy/setup/packages default-jdk-headless
+	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)
+	@tests/setup/frameworks $(FRAMEWORKS_HOME)
+	FRAMEWORKS_HOME=$(FRAMEWORKS_HOME) STREAMS_LIBS=$(STREAMS_LIBS) $(ISOLATED) $(PYTHON_HOME)/bin/python -B -u \
+	    tests/scenarios/lab/scenario.py $(SOAK)/lab-$(JANUS_BUILD) $(FLAGS)
 
 # Finds the races that an idle machine hides.
 stress: build-tests tools-test ## Run every crate test 20 times, many more at once than there are cores

@@ -8,6 +8,7 @@ export KAFKA_ZOOKEEPER_HOME ?= $(HOME)/.cache/janus/kafka-3.9.1
 # The reference for the protocol, settings, adoption and benchmarks.
 export KAFKA_BENCH_HOME ?= $(HOME)/.cache/janus/kafka-4.4.0
 PYTHON_HOME ?= $(HOME)/.cache/janus/python
+FRAMEWORKS_HOME ?= $(HOME)/.cache/janus/frameworks
 export JANUS_APPLICATIONS ?= $(HOME)/.cache/janus/applications
 FLINK_BUILD ?= $(HOME)/.cache/janus/flink
 STREAMS_LIBS ?= $(HOME)/.cache/janus/streams/libs
