@@ -61,9 +61,9 @@ def consumer_without_evidence(root: Path) -> str:
     return outcome.answers()
 
 
-def run_producer(root: Path, experiment: str, *properties: str) -> dict:
+def run_producer(root: Path, experiment: str, *arguments: str) -> dict:
     (root / "experiment.toml").write_text(experiment)
-    outcome = lab.run(root, ["run", root / "experiment.toml"], [*PYTHON, HERE / "producer.py", *properties])
+    outcome = lab.run(root, ["run", root / "experiment.toml"], [*PYTHON, HERE / "producer.py", *arguments])
     (run,) = outcome.report["runs"]
     assert outcome.status == FAIL, f"status {outcome.status}: {run['reasons']}"
     return run
@@ -81,7 +81,7 @@ fault = [{ at_s = 1, kill = "brokers", for_s = 6 }]
 
 def producer_that_retries_by_itself(root: Path) -> str:
     """Each attempt is a new record with a new timestamp, and most never leave the client."""
-    run = run_producer(root, OUTAGE, "retries=0", "message.timeout.ms=1000")
+    run = run_producer(root, OUTAGE, "waits", "retries=0", "message.timeout.ms=1000")
     assert "slow_write" in findings([run], "kind"), run["reasons"]
     return str(run["reasons"])
 
@@ -99,7 +99,7 @@ fault = [{ at_s = 1, cut = "region a", for_s = 9 }]
 
 def producer_in_isolated_region(root: Path) -> str:
     """A shorter timeout would not have helped, because no other broker could be reached."""
-    run = run_producer(root, ISOLATION, "enable.idempotence=true")
+    run = run_producer(root, ISOLATION, "streams", "enable.idempotence=true")
     assert "long_request_timeout" not in findings([run], "cause"), run["reasons"]
     return str(run["reasons"])
 

@@ -1,4 +1,7 @@
-"""PROPERTY=VALUE...: writes one order at a time, and sends it again until it is acknowledged."""
+"""waits|streams PROPERTY=VALUE...: writes 20 orders per second.
+
+One that waits sends each order again until it is acknowledged, and only then sends the next.
+"""
 
 import itertools
 import os
@@ -7,16 +10,20 @@ import time
 
 from confluent_kafka import Producer
 
-producer = Producer({"bootstrap.servers": os.environ["BOOTSTRAP_SERVERS"]} | dict(it.split("=") for it in sys.argv[1:]))
-errors = []
-for number in itertools.count():
-    start = time.monotonic()
-    while True:
-        producer.produce("orders", f"order {number}", str(number), on_delivery=lambda error, _: errors.append(error))
+producer = Producer({"bootstrap.servers": os.environ["BOOTSTRAP_SERVERS"]} | dict(it.split("=") for it in sys.argv[2:]))
+
+
+def is_done(number: int) -> bool:
+    errors = []
+    producer.produce("orders", f"order {number}", str(number), on_delivery=lambda error, _: errors.append(error))
+    if sys.argv[1] == "waits":
         producer.flush()
-        if errors.pop() is None:
-            break
-        time.sleep(0.05)
-    if (waited := time.monotonic() - start) > 1:
-        print(f"order {number} waited {waited:.1f} s", flush=True)
+    else:
+        producer.poll(0)
     time.sleep(0.05)
+    return not any(errors)
+
+
+for number in itertools.count():
+    while not is_done(number):
+        print(f"order {number} has failed", flush=True)
