@@ -101,6 +101,13 @@ impl Case {
                 self.arguments
             );
             let (finished, runs, _out) = run_lab(&words, &[]);
+            // A remedy may name a setting only if the application then passes.
+            let remedies = runs.iter().flat_map(|it| it["findings"].as_array().unwrap());
+            let remedy = remedies.filter_map(|it| it["remedy"].as_str()).next().unwrap_or_default();
+            let settings = Vec::from_iter(remedy.split(' ').filter(|it| it.contains('=')));
+            if !settings.is_empty() {
+                run_lab_expecting("pass", &words, &settings);
+            }
             for run in runs {
                 let directory = Path::new(run["logs"].as_str().unwrap());
                 let log = fs::read_to_string(directory.join("application.log")).unwrap();
@@ -323,7 +330,7 @@ fn check_franz_go(experiment: &str, program: &str, cause: &str) {
     let words = format!("{experiment} --repeats 3 -- {}", command(program));
     for run in run_lab_expecting("fail", &words, &["mistaken"]).0 {
         assert_eq!(run["findings"][0]["cause"], cause, "{run:#}");
-        assert!(run["findings"][0]["remedy"].to_string().contains("kgo."), "{run:#}");
+        assert!(!run["findings"][0]["remedy"].to_string().contains('='), "{run:#}");
     }
     run_lab_expecting("pass", &words, &["corrected"]);
 }
@@ -360,6 +367,22 @@ fn a_consumer_that_dies_beside_a_living_producer_fails() {
 #[test]
 fn a_pipeline_that_resumes_from_its_last_output_passes() {
     librdkafka("resume none", &[CRASH_AFTER_OUTPUT], None).agrees_with_oracle();
+}
+
+#[test]
+fn a_deployment_of_two_instances_loses_what_they_commit_at_sigterm() {
+    let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
+    let text = "about = 'x'\nrepeats = 1\ncluster.controllers = 1\n[[fault]]\nat_s = 1\nrestart = 'application'\n\
+        [application]\ninput = 'orders'\noutput = 'invoices'\ninstances = 2\ntimeout_s = 15\nallow = ['reprocessed']";
+    fs::write(&file, text).unwrap();
+    let words = format!(
+        "{} --mode zookeeper -- {} buffer none",
+        file.path().display(),
+        command("librdkafka")
+    );
+    let (runs, _out) = run_lab_expecting("fail", &words, &[]);
+    let finding = &runs[0]["findings"][0];
+    assert!(finding["kind"] == "unprocessed" && finding["occasion"].is_null(), "{:#}", runs[0]);
 }
 
 #[test]

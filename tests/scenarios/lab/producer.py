@@ -1,4 +1,4 @@
-"""waits|streams PROPERTY=VALUE...: writes 20 orders per second.
+"""waits|streams PROPERTY=VALUE...: writes several orders per second.
 
 One that waits sends each order again until it is acknowledged, and only then sends the next.
 """
@@ -18,6 +18,7 @@ def is_done(number: int) -> bool:
     producer.produce("orders", f"order {number}", str(number), on_delivery=lambda error, _: errors.append(error))
     if sys.argv[1] == "waits":
         producer.flush()
+        time.sleep(0.2)
     else:
         producer.poll(0)
     time.sleep(0.05)

@@ -1,11 +1,13 @@
 """The test application for librdkafka: see ../README.md.
 
 It has a further shape, `resume`, which copies exactly once without transactions, and further mistakes: `exits` ends the
-mailer at the first disconnection, and with `auto-commit` the pipeline does not wait for its output.
+mailer at the first disconnection, and with `auto-commit` the pipeline does not wait for its output. The shape `buffer`
+drops its buffer at SIGTERM. Further arguments are settings, such as `acks=all`, that override those of the mistake.
 """
 
 import logging
 import os
+import signal
 import sys
 import threading
 import time
@@ -14,7 +16,8 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer
 
 from journal import new_keys, note
 
-SHAPE, MISTAKE = sys.argv[1:]
+SHAPE, MISTAKE = sys.argv[1:3]
+OVERRIDES = dict(it.split("=") for it in sys.argv[3:])
 BOOTSTRAP = {"bootstrap.servers": os.environ["BOOTSTRAP_SERVERS"]}
 PRODUCER = {
     "defaults": {},
@@ -22,12 +25,12 @@ PRODUCER = {
     "weak-acks": {"acks": 1},
     "no-retries": {"retries": 0},
     "short-timeouts": {"enable.idempotence": True, "socket.timeout.ms": 2000},
-}.get(MISTAKE, {"enable.idempotence": True})
+}.get(MISTAKE, {"enable.idempotence": True}) | OVERRIDES
 
 
 def subscribe(group, topic, settings=()):
     reset = {} if MISTAKE == "latest" else {"auto.offset.reset": "earliest"}
-    consumer = Consumer(BOOTSTRAP | {"group.id": group} | reset | dict(settings))
+    consumer = Consumer(BOOTSTRAP | {"group.id": group} | reset | dict(settings) | OVERRIDES)
     consumer.subscribe([topic])
     return consumer
 
@@ -84,6 +87,22 @@ def pipeline():
             commit(consumer)
 
 
+def buffer():
+    consumer = subscribe("billing", "orders", {"enable.auto.commit": False, "heartbeat.interval.ms": 500})
+    producer, stopped, records = Producer(BOOTSTRAP | PRODUCER), threading.Event(), []
+    signal.signal(signal.SIGTERM, lambda *_: stopped.set())
+    while not stopped.is_set():
+        polled = poll(consumer)
+        # The newest record always stays behind.
+        records += polled
+        for record in records[:-1]:
+            producer.produce("invoices", b"invoice for " + record.value(), b"customer")
+        del records[:-1]
+        producer.flush()
+    commit(consumer)
+    consumer.close()
+
+
 def copy_in_transactions(consumer):
     producer = Producer(BOOTSTRAP | {"transactional.id": "billing"})
     producer.init_transactions()
@@ -129,4 +148,5 @@ def resume():
         producer.flush()
 
 
-{"producer": produce, "mailer": mailer, "pipeline": pipeline, "transactions": transactions, "resume": resume}[SHAPE]()
+SHAPES = {"producer": produce, "mailer": mailer, "pipeline": pipeline, "transactions": transactions, "resume": resume}
+(SHAPES | {"buffer": buffer})[SHAPE]()

@@ -1,6 +1,6 @@
 //! `janus lab`: runs fault injection experiments and reports their results.
 //!
-//! `sets`, `sweep` and `test` run several experiments in a row, `check` verifies histories, and `show`
+//! `sets`, `sweep` and `test` run several experiments, `check` verifies histories, and `show`
 //! prints results.
 
 use std::path::{Path, PathBuf};
@@ -36,6 +36,7 @@ mod sets;
 mod show;
 mod sweep;
 mod test;
+mod trials;
 
 /// Run fault injection experiments and report the results
 #[derive(Debug, Subcommand)]

@@ -60,10 +60,10 @@ impl Activity {
 
 /// When an activity occurred.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rhythm {
-    pub first_us: u64,
+struct Rhythm {
+    first_us: u64,
     last_us: u64,
-    pub longest_gap_us: u64,
+    longest_gap_us: u64,
 }
 
 impl Rhythm {
@@ -128,8 +128,11 @@ pub(crate) struct Activities {
     /// The activities that must resume. The declared input and output always must.
     owed: BTreeSet<Activity>,
     faults_us: Vec<u64>,
-    starts: usize,
-    client_ids: BTreeMap<u64, String>,
+    has_restarted: bool,
+    /// Whether there are several instances. A client may then have lost its work to another.
+    is_replicated: bool,
+    /// The client ID and the instance of each connection.
+    clients: BTreeMap<u64, (String, usize)>,
     /// By topic and client ID.
     writers: BTreeMap<String, BTreeMap<String, WriterState>>,
     /// The partition of each topic's latest write.
@@ -139,8 +142,8 @@ pub(crate) struct Activities {
     partitions: BTreeMap<TopicPartition, PartitionState>,
     /// When each topic last got a record that is not in an open transaction.
     written_us: BTreeMap<String, u64>,
-    /// The producer ID and the topic of each write in an open transaction.
-    open_transactions: BTreeSet<(i64, String)>,
+    /// The producer ID, the topic and the instance of each write in an open transaction.
+    open_transactions: BTreeSet<(i64, String, usize)>,
 }
 
 /// An activity that has not resumed.
@@ -167,15 +170,18 @@ impl Activities {
             self.note_writer(at_us, batch);
         }
         match event {
-            Event::Connect { connection, client_id, .. } => {
-                drop(self.client_ids.insert(*connection, client_id.clone()))
+            Event::Connect { connection, client_id, instance, .. } => {
+                drop(self.clients.insert(*connection, (client_id.clone(), *instance)))
             }
             Event::Produce(batch) if batch.offset.is_some() || batch.acks == 0 => {
                 let topic = &batch.partition.0;
                 self.note(at_us, || Activity::Writing(topic.clone()));
+                let instance = self.clients.get(&batch.connection).map_or(0, |it| it.1);
                 match batch.producer.filter(|_| batch.transactional) {
-                    Some((id, ..)) => drop(self.open_transactions.insert((id, topic.clone()))),
-                    None => drop(self.written_us.insert(topic.clone(), at_us)),
+                    Some((id, ..)) => {
+                        _ = self.open_transactions.insert((id, topic.clone(), instance))
+                    }
+                    None => _ = self.written_us.insert(topic.clone(), at_us),
                 }
                 // A write with acks=0 has no offset, so it lies somewhere beyond any position.
                 self.note_record(&batch.partition, batch.offset.unwrap_or(i64::MAX));
@@ -228,13 +234,20 @@ impl Activities {
                     Activity::WritingPartition(it) if self.partitions[it].visits < VISITS_MIN => {
                         false
                     }
+                    Activity::WritingAs(..) if self.is_replicated => false,
                     _ => rhythm.recurs_at(at_us),
                 });
                 self.owed.extend(recurring.map(|it| it.0.clone()));
             }
             // A restarted application does not continue its transactions.
-            Event::Stop => self.open_transactions.clear(),
-            Event::Start => self.starts += 1,
+            Event::Stop { instance, .. } => {
+                self.open_transactions.retain(|it| it.2 != *instance);
+                self.has_restarted = true;
+            }
+            Event::Start { instance: 1.. } => {
+                self.is_replicated = true;
+                self.owed.retain(|it| !matches!(it, Activity::WritingAs(..)));
+            }
             Event::Recovered => {
                 self.recovered_us = Some(at_us);
                 self.partitions
@@ -245,13 +258,13 @@ impl Activities {
         }
     }
 
-    fn has_fault(&self) -> bool {
+    pub(crate) fn has_fault(&self) -> bool {
         !self.faults_us.is_empty()
     }
 
     fn note_writer(&mut self, at_us: u64, batch: &ProducedBatch) {
         let (topic, has_failed) = (&batch.partition.0, batch.offset.is_none() && batch.acks != 0);
-        let client = self.client_ids.get(&batch.connection).cloned().unwrap_or_default();
+        let client = self.clients.get(&batch.connection).map(|it| it.0.clone()).unwrap_or_default();
         self.note(at_us, || Activity::WritingAs(topic.clone(), client.clone()));
         let new = WriterState { is_new: self.has_fault(), ..WriterState::default() };
         let writer = self.writers.entry(topic.clone()).or_default().entry(client).or_insert(new);
@@ -280,7 +293,7 @@ impl Activities {
     }
 
     fn group(&mut self, name: &str) -> &mut GroupState {
-        let new = GroupState { is_new: self.starts > 1, ..GroupState::default() };
+        let new = GroupState { is_new: self.has_restarted, ..GroupState::default() };
         self.groups.entry(name.to_owned()).or_insert(new)
     }
 
@@ -300,8 +313,9 @@ impl Activities {
         self.owed.contains(activity)
     }
 
-    pub(crate) fn rhythm(&self, activity: &Activity) -> Option<&Rhythm> {
-        self.rhythms.get(activity)
+    /// The longest time between two occurrences before the first fault, if the activity must resume.
+    pub(crate) fn usual_gap_us(&self, activity: &Activity) -> Option<u64> {
+        self.rhythms.get(activity).filter(|_| self.is_owed(activity)).map(|it| it.longest_gap_us)
     }
 
     pub(crate) fn has_open_transaction(&self, topic: &str) -> bool {

@@ -1,9 +1,11 @@
 //! The event types that are recorded while the lab tests a user's application.
 //! `docs/lab/histories.md` documents their JSON form.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use history::ProducerSequence;
 use history::queue::AcknowledgeType;
 use records::Record;
 use serde::de::IntoDeserializer;
@@ -30,8 +32,12 @@ pub struct Expectations {
     /// The application's input topic, which the lab fills with test records.
     pub input: Option<String>,
     /// The application's output topic. The application must write one record to it for each input
-    /// record, with the same key.
+    /// record.
     pub output: Option<String>,
+    /// For each topic, how many records each input got in a run without faults, in the order of
+    /// the tokens. A negative number stands for an input about which that run says nothing.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub expected_outputs: BTreeMap<String, Vec<i32>>,
     /// The kinds of anomaly, such as duplicates, that are reported but do not fail the run.
     pub allow: Vec<Allowance>,
     pub write_gap_ms: Option<u32>,
@@ -130,6 +136,9 @@ pub enum Event {
         client_id: String,
         #[serde(default)]
         library: Option<Library>,
+        /// Counted from 0.
+        #[serde(default)]
+        instance: usize,
     },
     /// A produced batch, recorded when its outcome became known.
     Produce(ProducedBatch),
@@ -170,7 +179,14 @@ pub enum Event {
         aborted: bool,
     },
     /// A consumer asked to join a group, with a subscription to these topics.
-    Join { connection: u64, group: String, topics: Vec<String> },
+    Join {
+        connection: u64,
+        group: String,
+        topics: Vec<String>,
+        /// `None` in the group protocols in which the broker sets it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        session_timeout_ms: Option<u32>,
+    },
     /// The coordinator confirmed that a consumer is a member of a group.
     Heartbeat { connection: u64, group: String },
     /// A consumer asked to leave a group.
@@ -194,13 +210,24 @@ pub enum Event {
         broker: i32,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         epoch: Option<i32>,
+        /// Whether a fault kept the application from reaching that broker.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        unreachable: bool,
     },
     /// A fault began or ended.
     Fault { what: String },
-    /// The lab started the application.
-    Start,
-    /// The lab killed or stopped the application.
-    Stop,
+    /// The lab started an instance of the application.
+    Start {
+        #[serde(default)]
+        instance: usize,
+    },
+    /// The lab killed or stopped an instance, or it has exited by itself.
+    Stop {
+        #[serde(default)]
+        instance: usize,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        exited: bool,
+    },
     /// All faults have ended, and the cluster is healthy.
     Recovered,
     /// The lab stopped waiting for the application to resume.
@@ -223,7 +250,7 @@ pub struct ProducedBatch {
     pub partition: TopicPartition,
     pub acks: i16,
     /// The producer ID, epoch and base sequence of an idempotent producer.
-    pub producer: Option<(i64, i16, i32)>,
+    pub producer: Option<ProducerSequence>,
     pub transactional: bool,
     /// The digest and timestamp of each record.
     pub records: Vec<(Digest, i64)>,
@@ -276,6 +303,13 @@ pub struct ReadBackLog {
     pub compacted: bool,
     /// The partition's records in offset order, without transaction markers.
     pub records: Vec<StoredRecord>,
+    /// The offsets of the records that contain [tokens](crate::token), each with the index of an
+    /// input.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tokens: Vec<(i64, u32)>,
+    /// The base offset and the numbering of each batch.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub batches: Vec<(i64, Option<ProducerSequence>)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -299,6 +333,18 @@ impl ReadBackLog {
     pub(crate) fn record_at(&self, offset: i64) -> Option<&StoredRecord> {
         let index = self.records.binary_search_by_key(&offset, |it| it.offset);
         Some(&self.records[index.ok()?])
+    }
+
+    /// `None` for a record that no idempotent producer has sent.
+    pub fn sequence_at(&self, offset: i64) -> Option<ProducerSequence> {
+        let index = self.batches.partition_point(|it| it.0 <= offset).checked_sub(1)?;
+        let (base, (id, epoch, sequence)) = (self.batches[index].0, self.batches[index].1?);
+        Some((id, epoch, sequence.wrapping_add(offset.wrapping_sub(base) as i32)))
+    }
+
+    pub(crate) fn tokens_at(&self, offset: i64) -> impl Iterator<Item = u32> {
+        let later = &self.tokens[self.tokens.partition_point(|it| it.0 < offset)..];
+        later.iter().take_while(move |it| it.0 == offset).map(|it| it.1)
     }
 
     pub(crate) fn committed(&self) -> impl Iterator<Item = &StoredRecord> {
@@ -353,7 +399,10 @@ impl Event {
         size_of::<TimedEvent>()
             + match self {
                 Self::Produce(it) => it.partition.0.len() + size_of_val(&*it.records),
-                Self::Log(it) => it.partition.0.len() + size_of_val(&*it.records),
+                Self::Log(it) => {
+                    let extra = size_of_val(&*it.tokens) + size_of_val(&*it.batches);
+                    it.partition.0.len() + size_of_val(&*it.records) + extra
+                }
                 Self::Share(it) => {
                     let ranges = size_of_val(&*it.acknowledged) + size_of_val(&*it.delivered);
                     size_of::<ShareExchange>() + it.group.len() + it.partition.0.len() + ranges
@@ -376,8 +425,8 @@ impl Event {
                 }
                 Self::EndTransaction { .. }
                 | Self::ShareSessionEnd { .. }
-                | Self::Start
-                | Self::Stop
+                | Self::Start { .. }
+                | Self::Stop { .. }
                 | Self::Recovered
                 | Self::Deadline
                 | Self::End => 0,

@@ -50,7 +50,8 @@ pub fn read(from: impl BufRead) -> Result<History, HistoryFileError> {
         if entries.last().is_some_and(|last| last.at_us > entry.at_us) {
             return Err(malformed(line, "at_us is lower than in the line before"));
         }
-        if matches!(&entry.event, Event::Log(it) if !it.records.is_sorted_by_key(|it| it.offset)) {
+        if matches!(&entry.event, Event::Log(it) if !it.records.is_sorted_by_key(|it| it.offset) || !it.tokens.is_sorted())
+        {
             return Err(malformed(line, "the records are not in offset order"));
         }
         if matches!(&entry.event, Event::Produce(it) if it.error_code == Some(0) && it.offset.is_none())

@@ -8,7 +8,7 @@
 //!                         check ──> Verdict
 //! ```
 //!
-//! Read `event` first. `activity`, `check` and `proxy::session` do no I/O.
+//! Read `event` first. `activity`, `check`, `progress` and `proxy::session` do no I/O.
 
 mod activity;
 mod check;
@@ -17,18 +17,21 @@ pub mod file;
 mod library;
 mod narration;
 mod process;
+mod progress;
 mod proxy;
 mod read_back;
 mod recording;
+pub mod token;
 
 pub use check::{
-    ClientSideCause, Evidence, Finding, LatencyPercentiles, ReadSummary, RecordWait, TopicSummary,
-    Verdict, Waits, WriteSummary, check, check_and_measure,
+    ClientSideCause, Evidence, Finding, LatencyPercentiles, Occasion, ReadSummary, RecordWait,
+    TopicSummary, Verdict, Waits, WriteSummary, check, check_and_measure,
 };
 pub use event::{Allowance, FindingKind};
 pub use library::Library;
 pub use narration::notable_client_events;
 pub use process::ProcessTree;
-pub use proxy::{Aim, Interception, Proxy, Side};
-pub use read_back::{ReadBackError, read_back};
-pub use recording::{ApplicationProgress, Recording};
+pub use progress::ApplicationProgress;
+pub use proxy::{Aim, Interception, Proxy, Route, Side};
+pub use read_back::{ReadBackError, read_back, read_topic};
+pub use recording::Recording;

@@ -11,10 +11,11 @@ use crate::event::{Event, History, ProducedBatch, ShareExchange, TimedEvent};
 /// The length at which a client ID is cut in a label.
 const ID_CHARS_MAX: usize = 60;
 
-/// The client ID and the library of each connection.
+/// The client ID, the instance and the library of each connection.
 #[derive(Default)]
 pub(crate) struct Clients<'a> {
-    ids: BTreeMap<u64, &'a str>,
+    ids: BTreeMap<u64, (&'a str, usize)>,
+    is_replicated: bool,
     /// By client ID, because some libraries identify themselves only on their first connection.
     libraries: BTreeMap<&'a str, Library>,
 }
@@ -23,8 +24,9 @@ impl<'a> Clients<'a> {
     pub(crate) fn of(history: &'a History) -> Self {
         let mut clients = Self::default();
         for entry in &history.entries {
-            if let Event::Connect { connection, client_id, library } = &entry.event {
-                clients.ids.insert(*connection, client_id);
+            if let Event::Connect { connection, client_id, library, instance } = &entry.event {
+                clients.ids.insert(*connection, (client_id, *instance));
+                clients.is_replicated |= *instance > 0;
                 clients.libraries.extend(library.map(|it| (client_id.as_str(), it)));
             }
         }
@@ -33,7 +35,11 @@ impl<'a> Clients<'a> {
 
     /// The client ID of the request behind an event.
     pub(crate) fn id(&self, event: &Event) -> Option<&'a str> {
-        self.ids.get(&event.connection()?).copied()
+        self.ids.get(&event.connection()?).map(|it| it.0)
+    }
+
+    pub(crate) fn instance(&self, event: &Event) -> usize {
+        event.connection().and_then(|it| self.ids.get(&it)).map_or(0, |it| it.1)
     }
 
     pub(crate) fn library(&self, event: &Event) -> Option<Library> {
@@ -42,9 +48,13 @@ impl<'a> Clients<'a> {
 
     /// For example, `client producer-1`. `None` for an event of the lab.
     pub(crate) fn label(&self, event: &Event) -> Option<String> {
-        Some(match self.id(event)? {
+        let client = match self.id(event)? {
             "" => "client without an ID".into(),
             id => format!("client {}", String::from_iter(id.chars().take(ID_CHARS_MAX))),
+        };
+        Some(match self.is_replicated {
+            true => format!("instance {}, {client}", self.instance(event) + 1),
+            false => client,
         })
     }
 }
@@ -114,8 +124,9 @@ pub(crate) fn describe_event(event: &Event) -> String {
         }
         Event::Leader { partition, broker, .. } => format!("saw broker {broker} lead {partition}"),
         Event::Fault { what } => what.clone(),
-        Event::Start => "started the application".into(),
-        Event::Stop => "stopped the application".into(),
+        Event::Start { instance } => format!("started instance {}", instance + 1),
+        Event::Stop { instance, exited: true } => format!("saw instance {} exit", instance + 1),
+        Event::Stop { instance, .. } => format!("stopped instance {}", instance + 1),
         Event::Recovered => "saw that the cluster had recovered".into(),
         Event::Deadline => "stopped waiting".into(),
         Event::Log(it) => format!("read {} back", it.partition),

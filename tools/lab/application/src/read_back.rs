@@ -8,16 +8,16 @@ use admin_client::{Bootstrap, Client, EARLIEST, LATEST, Resource};
 use bytes::Bytes;
 use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
-use kafka::messages::{FetchRequest, ListGroupsRequest};
+use kafka::messages::{FetchRequest, ListGroupsRequest, MetadataResponse};
 use records::{BatchError, ControlRecord, RecordIter};
 use uuid::Uuid;
 
-use crate::Recording;
 use crate::event::{
     Event, MESSAGE_BYTES_MAX, ReadBackLog, ReadBackShareGroup, StoredRecord, TopicPartition,
     TransactionState, digest, record_digest,
 };
 use crate::recording::HISTORY_BYTES_MAX;
+use crate::{Recording, token};
 
 /// How long to retry while leaders move.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -73,9 +73,32 @@ async fn try_read_back(bootstrap: &Bootstrap, recording: &Recording) -> Result<(
             }
         }
     }
+    let logs = read_logs(&mut client, &metadata).await?;
+    let mut events = Vec::from_iter(logs.into_iter().map(Event::Log));
+    for group in share_groups {
+        events.push(Event::ShareGroup(read_share_group(&mut client, group).await?));
+    }
+    events.into_iter().for_each(|event| recording.record(event));
+    Ok(())
+}
+
+/// Reads the partitions of one topic, without retries.
+pub async fn read_topic(
+    bootstrap: &Bootstrap,
+    topic: &str,
+) -> Result<Vec<ReadBackLog>, ReadBackError> {
+    let mut client = Client::connect(bootstrap).await.map_err(request_error)?;
+    let metadata = client.metadata(Some(&[topic.to_owned()])).await.map_err(request_error)?;
+    read_logs(&mut client, &metadata).await
+}
+
+async fn read_logs(
+    client: &mut Client,
+    metadata: &MetadataResponse,
+) -> Result<Vec<ReadBackLog>, ReadBackError> {
     let starts =
-        client.list_uncommitted_offsets(&metadata, EARLIEST).await.map_err(request_error)?;
-    let ends = client.list_uncommitted_offsets(&metadata, LATEST).await.map_err(request_error)?;
+        client.list_uncommitted_offsets(metadata, EARLIEST).await.map_err(request_error)?;
+    let ends = client.list_uncommitted_offsets(metadata, LATEST).await.map_err(request_error)?;
     let (mut logs, mut room) = (Vec::new(), HISTORY_BYTES_MAX / size_of::<StoredRecord>());
     for topic in &metadata.topics {
         let name = topic.name.as_deref().unwrap_or_default();
@@ -91,23 +114,23 @@ async fn try_read_back(bootstrap: &Bootstrap, recording: &Recording) -> Result<(
                 let offset = offset.unwrap_or(Err(ErrorCode::LeaderNotAvailable));
                 offset.map_err(|error| ReadBackError::Partition(partition.clone(), error))
             });
-            let log =
-                ReadBackLog { partition, start: start?, end: end?, compacted, records: Vec::new() };
+            let log = ReadBackLog {
+                partition,
+                start: start?,
+                end: end?,
+                compacted,
+                ..Default::default()
+            };
             room =
                 room.checked_sub((log.end - log.start) as usize).ok_or(ReadBackError::TooLarge)?;
             let mut reader = PartitionReader { position: log.start, log, open: BTreeMap::new() };
             while reader.position < reader.log.end {
-                reader.fetch(&mut client, found.leader_id, topic.topic_id).await?;
+                reader.fetch(client, found.leader_id, topic.topic_id).await?;
             }
             logs.push(reader.log);
         }
     }
-    let mut events = Vec::from_iter(logs.into_iter().map(Event::Log));
-    for group in share_groups {
-        events.push(Event::ShareGroup(read_share_group(&mut client, group).await?));
-    }
-    events.into_iter().for_each(|event| recording.record(event));
-    Ok(())
+    Ok(logs)
 }
 
 async fn read_share_group(
@@ -192,6 +215,10 @@ impl PartitionReader {
                 }
                 continue;
             }
+            let producer = (header.producer_id, header.producer_epoch, header.base_sequence);
+            self.log
+                .batches
+                .push((header.base_offset, header.has_producer_id().then_some(producer)));
             for record in RecordIter::new(&batch, MESSAGE_BYTES_MAX)? {
                 let (record, mut state) = (record?, TransactionState::Committed);
                 if header.is_transactional() {
@@ -199,6 +226,7 @@ impl PartitionReader {
                     self.open.entry(header.producer_id).or_default().push(self.log.records.len());
                 }
                 let (offset, key) = (record.offset, digest(&record.key));
+                self.log.tokens.extend(token::find(&record).into_iter().map(|it| (offset, it)));
                 self.log.records.push(StoredRecord {
                     offset,
                     digest: record_digest(&record),

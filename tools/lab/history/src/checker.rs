@@ -17,7 +17,7 @@ use super::{
 /// Checks the recorded client operations for anomalies. Takes time linear in the number of records,
 /// apart from one sort.
 pub fn check(history: &History, final_read: FinalReadCoverage) -> Verdict {
-    let mut verdict = Verdict::new();
+    let mut verdict = Verdict::default();
     let keys = reconstruct_logs(history, final_read, &mut verdict);
     count_operations(history, &keys, &mut verdict);
     report_lost_records(history, &keys, final_read, &mut verdict);
@@ -92,7 +92,7 @@ fn report_lost_records(
             let passed_over = version.first.is_some()
                 && bounds[send.key as usize].is_some_and(|bound| version.last <= bound);
             if passed_over || final_read == FinalReadCoverage::Complete {
-                verdict.lost.count_occurrence(wording);
+                verdict.lost.count_record(send.key, send.value, wording);
                 verdict.add_missing_record(|| MissingRecord {
                     key: name.to_owned(),
                     offset: send.offset,
@@ -123,7 +123,7 @@ fn report_invalid_reads(history: &History, keys: &[ReconstructedLog], verdict: &
                 None => (&mut verdict.phantom, "which was never sent"),
                 Some(_) => (&mut verdict.aborted_read, "whose send failed"),
             };
-            finding.count_occurrence(|| {
+            finding.count_record(key as InternedPartitionId, value, || {
                 format!(
                     "{}: process {} read value {value} at offset {}, {why}",
                     history.partition_name(key as InternedPartitionId),
@@ -190,7 +190,7 @@ fn check_send_order(
         if let Some(before) = before
             && versions.log_position(before).is_some_and(|from| to <= from)
         {
-            verdict.reordered.count_occurrence(|| {
+            verdict.reordered.count_record(send.key, send.value, || {
                 format!(
                     "{}: process {} sent value {} after value {before}, but the log has them in \
                      reverse order (offsets {} and {})",

@@ -11,6 +11,8 @@
 //! {"process":8,"outcome":"ok","stable_offset":["orders-0",12,{"from_us":60,"to_us":70}]}
 //! {"process":8,"outcome":"ok","settled":{"key":"orders-0","stable":14,"end":14}}
 //! {"process":8,"outcome":"ok","log_start":["orders-0",10]}
+//! {"process":8,"outcome":"ok","sequences":["orders-0",[[12,[1000,0,3]]]]}
+//! {"process":4,"outcome":"ok","consumed":["billing","orders-0",[12,14],[7,8]]}
 //! ```
 //!
 //! A send is `[key, offset or null, value]`, a poll a list of `[key, [[offset, value], ...]]`.
@@ -20,8 +22,8 @@ use std::io::{BufRead, Write};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClientAction, History, Operation, OperationOutcome, PolledRecords, RequestTimeSpan, SentRecord,
-    TransactionStep,
+    ClientAction, History, Operation, OperationOutcome, PolledRecords, ProducerSequence,
+    RequestTimeSpan, SentRecord, TransactionStep,
 };
 
 /// An error in reading or writing a file of recorded client operations.
@@ -73,6 +75,8 @@ enum ActionJson {
     StableOffset(String, i64, RequestTimeSpan),
     LogStart(String, i64),
     Settled { key: String, stable: i64, end: i64 },
+    Sequences(String, Vec<(i64, ProducerSequence)>),
+    Consumed(Box<str>, String, (i64, i64), Vec<u64>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -140,6 +144,18 @@ pub fn write(history: &History, mut into: impl Write) -> Result<(), HistoryFileE
                 }
                 &ClientAction::Settled { key, stable, end } => {
                     ActionJson::Settled { key: history.partition_name(key).to_owned(), stable, end }
+                }
+                ClientAction::Sequences(key, all) => {
+                    ActionJson::Sequences(history.partition_name(*key).to_owned(), all.clone())
+                }
+                ClientAction::Consumed(group, key, passed, values) => {
+                    let name = history.partition_name(*key).to_owned();
+                    ActionJson::Consumed(
+                        group.clone(),
+                        name,
+                        (passed.start, passed.end),
+                        values.clone(),
+                    )
                 }
             },
             received_us: polls().filter_map(|poll| poll.received_us).max(),
@@ -225,6 +241,12 @@ fn operation_from_json(form: OperationJson, history: &mut History) -> Operation 
             }
             ActionJson::Settled { key, stable, end } => {
                 ClientAction::Settled { key: history.intern_partition(&key), stable, end }
+            }
+            ActionJson::Sequences(name, all) => {
+                ClientAction::Sequences(history.intern_partition(&name), all)
+            }
+            ActionJson::Consumed(group, name, (from, to), values) => {
+                ClientAction::Consumed(group, history.intern_partition(&name), from..to, values)
             }
         },
     }

@@ -21,12 +21,16 @@ pub use file::{HistoryFileError, read, write};
 pub use verdict::{Finding, MISSING_MAX, MissingRecord, Verdict, VerdictKind};
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 /// A topic partition, as an index into the partition names of a [`History`].
 pub type InternedPartitionId = u32;
 
 /// A record's value, unique within its partition.
 pub type Value = u64;
+
+/// The producer ID, producer epoch and sequence number with which a record is stored.
+pub type ProducerSequence = (i64, i16, i32);
 
 /// Whether a client operation took effect. A send that timed out is `Info` (unknown), never `Fail`,
 /// because the broker may still append the record.
@@ -133,6 +137,12 @@ pub enum ClientAction {
     /// The consumer group assigned these partitions to a member. The member's position may then
     /// jump: it may reread records, or skip records that another member has read.
     Subscribe(Vec<InternedPartitionId>),
+    /// A client looked up how the records at these offsets are numbered. A broker can only recognize
+    /// a retry that has the number of the first attempt.
+    Sequences(InternedPartitionId, Vec<(i64, ProducerSequence)>),
+    /// A consumer group moved past these offsets, and processed these values. Together, its
+    /// operations must process each record that it has passed once.
+    Consumed(Box<str>, InternedPartitionId, Range<i64>, Vec<Value>),
 }
 
 /// One completed operation.

@@ -6,6 +6,7 @@
 //! the whole topic, because a commit becomes visible at a different moment in each partition.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::Range;
 
 use super::versions::{ReconstructedLog, must_have_committed};
 use super::{
@@ -81,7 +82,7 @@ fn report_fenced_commits(history: &History, keys: &[ReconstructedLog], verdict: 
     }
 }
 
-/// The records that the transactions of one group consumed from one partition.
+/// The records that one group consumed from one partition.
 #[derive(Default)]
 struct ConsumedRecords {
     committed: HashSet<Value>,
@@ -91,6 +92,8 @@ struct ConsumedRecords {
     first: Option<i64>,
     /// The highest offset that a committed transaction polled.
     last: Option<i64>,
+    /// The offsets that the group is said to have moved past.
+    passed: Vec<Range<i64>>,
 }
 
 fn report_exactly_once_violations(
@@ -101,6 +104,15 @@ fn report_exactly_once_violations(
 ) {
     let mut inputs: BTreeMap<(&str, InternedPartitionId), ConsumedRecords> = BTreeMap::new();
     for operation in history.operations() {
+        if let ClientAction::Consumed(group, key, passed, values) = &operation.action {
+            let (name, consumed) =
+                (history.partition_name(*key), inputs.entry((group, *key)).or_default());
+            consumed.passed.push(passed.clone());
+            for &value in values.iter().filter(|it| !consumed.committed.insert(**it)) {
+                let example = || format!("{name}: group {group} processed value {value} twice");
+                verdict.reprocessed.count_record(*key, value, example);
+            }
+        }
         let group = operation.steps().iter().find(|it| matches!(it, TransactionStep::Offsets(_)));
         let Some(TransactionStep::Offsets(group)) = group else { continue };
         let is_committed = must_have_committed(operation, keys);
@@ -114,7 +126,7 @@ fn report_exactly_once_violations(
                 if is_committed {
                     consumed.last = consumed.last.max(Some(offset));
                     if !consumed.committed.insert(value) {
-                        verdict.reprocessed.count_occurrence(|| {
+                        verdict.reprocessed.count_record(poll.key, value, || {
                             format!("{name}: group {group} processed offset {offset} twice")
                         });
                     }
@@ -124,18 +136,24 @@ fn report_exactly_once_violations(
             }
         }
     }
-    for ((group, key), consumed) in inputs {
+    for ((group, key), mut consumed) in inputs {
         let (name, versions) = (history.partition_name(key), &keys[key as usize]);
-        for value in &versions.order {
-            let is_passed =
-                (consumed.first..consumed.last).contains(&versions.first_seen_offset(*value));
-            if is_passed
-                && !consumed.committed.contains(value)
-                && !consumed.possibly.contains(value)
-            {
-                verdict
-                    .unprocessed
-                    .count_occurrence(|| format!("{name}: group {group} skipped value {value}"));
+        consumed.passed.extend(consumed.first.zip(consumed.last).map(|it| it.0..it.1));
+        consumed.passed.sort_by_key(|it| it.start);
+        let mut next = 0;
+        for passed in &consumed.passed {
+            let from = versions.position_of_offset(passed.start).max(next);
+            next = versions.position_of_offset(passed.end).max(from);
+            for value in &versions.order[from..next] {
+                // A second copy of a record need not be processed.
+                let offset = versions.first_seen_offset(*value);
+                if offset.is_some_and(|it| passed.contains(&it))
+                    && !consumed.committed.contains(value)
+                    && !consumed.possibly.contains(value)
+                {
+                    let example = || format!("{name}: group {group} skipped value {value}");
+                    verdict.unprocessed.count_record(key, *value, example);
+                }
             }
         }
     }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{FinalReadCoverage, Value};
+use super::{FinalReadCoverage, InternedPartitionId, Value};
 
 /// How many examples of each anomaly are kept.
 const EXAMPLES_MAX: usize = 5;
@@ -17,6 +17,9 @@ pub struct Finding {
     pub count: u64,
     /// Descriptions of the anomaly's first occurrences.
     pub examples: Vec<String>,
+    /// The record of each occurrence, for the anomalies that concern a single one.
+    #[serde(skip)]
+    pub records: Vec<(InternedPartitionId, Value)>,
 }
 
 impl Finding {
@@ -26,6 +29,16 @@ impl Finding {
         if self.examples.len() < EXAMPLES_MAX {
             self.examples.push(example());
         }
+    }
+
+    pub(crate) fn count_record(
+        &mut self,
+        key: InternedPartitionId,
+        value: Value,
+        example: impl FnOnce() -> String,
+    ) {
+        self.records.push((key, value));
+        self.count_occurrence(example);
     }
 }
 
@@ -42,7 +55,7 @@ pub struct MissingRecord {
     pub value: Value,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum VerdictKind {
     /// All guarantees held, and the evidence is complete.
@@ -50,11 +63,12 @@ pub enum VerdictKind {
     /// A guarantee was violated.
     Fail,
     /// No violation was found, but the evidence is incomplete. This must never count as a pass.
+    #[default]
     Unknown,
 }
 
 /// The consistency checker's result: the overall verdict, record counts and anomalies.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Verdict {
     /// The overall result, derived from the anomalies found.
     pub verdict: VerdictKind,
@@ -76,7 +90,7 @@ pub struct Verdict {
     /// The first `MISSING_MAX` lost records.
     #[serde(skip)]
     pub missing: Vec<MissingRecord>,
-    /// Values that appear at more than one offset of a partition.
+    /// Values that appear at more than one offset of a partition, unless they are `resent`.
     pub duplicated: Finding,
     /// Ordering violations: a producer's records out of send order, or a consumer that moved
     /// backwards.
@@ -119,39 +133,12 @@ pub struct Verdict {
     /// Cycles of transactions whose writes are interleaved in conflicting orders. This is not a
     /// violation, because Kafka does not isolate the writes of concurrent transactions.
     pub write_cycle: Finding,
+    /// Values of which each copy has another producer ID, epoch or sequence number. The producer has
+    /// sent them as new records, so this is no violation by the cluster.
+    pub resent: Finding,
 }
 
 impl Verdict {
-    pub(crate) fn new() -> Verdict {
-        Verdict {
-            verdict: VerdictKind::Unknown,
-            acknowledged: 0,
-            unknown: 0,
-            failed: 0,
-            records_read: 0,
-            values_read: 0,
-            lost: Finding::default(),
-            missing: Vec::new(),
-            duplicated: Finding::default(),
-            reordered: Finding::default(),
-            phantom: Finding::default(),
-            inconsistent: Finding::default(),
-            aborted_read: Finding::default(),
-            skipped: Finding::default(),
-            precommitted_read: Finding::default(),
-            circular: Finding::default(),
-            fenced_commit: Finding::default(),
-            reprocessed: Finding::default(),
-            unprocessed: Finding::default(),
-            stable_offset_regression: Finding::default(),
-            hanging_transaction: Finding::default(),
-            unseen: Finding::default(),
-            redelivered: Finding::default(),
-            group_skipped: Finding::default(),
-            write_cycle: Finding::default(),
-        }
-    }
-
     pub(crate) fn add_missing_record(&mut self, missing: impl FnOnce() -> MissingRecord) {
         if self.missing.len() < MISSING_MAX {
             self.missing.push(missing());
@@ -224,6 +211,7 @@ impl fmt::Display for Verdict {
             ("unseen", &self.unseen),
             ("redelivered to a group", &self.redelivered),
             ("skipped within a group", &self.group_skipped),
+            ("sent again by the producer, with a new sequence number", &self.resent),
         ] {
             if finding.count > 0 {
                 writeln!(f, "  {name}: {}", finding.count)?;

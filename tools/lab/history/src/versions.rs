@@ -4,11 +4,11 @@
 //! gaps, for example at transaction markers, so each record also gets a consecutive index, called
 //! its place.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use super::{
     ClientAction, FinalReadCoverage, History, InternedPartitionId, Operation, OperationOutcome,
-    Value, Verdict,
+    ProducerSequence, Value, Verdict,
 };
 
 /// What the clients observed about one record value in a partition: its offsets, its positions in
@@ -51,6 +51,7 @@ pub(super) struct ReconstructedLog {
     /// The number of (offset, value) pairs at the start of `evidence` that came from consumer
     /// polls. This prefix is sorted, so that it can be binary searched.
     polled: usize,
+    sequences: HashMap<i64, ProducerSequence>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -102,7 +103,13 @@ impl ReconstructedLog {
         (is_known && polled.binary_search(&(offset, value)).is_err()).then_some(read)
     }
 
-    fn build_order_and_report_conflicts(&mut self, name: &str, verdict: &mut Verdict) {
+    fn build_order_and_report_conflicts(
+        &mut self,
+        key: InternedPartitionId,
+        name: &str,
+        verdict: &mut Verdict,
+    ) {
+        let (mut repeated, mut copies) = (Vec::new(), HashMap::<Value, Vec<i64>>::new());
         let mut evidence = std::mem::take(&mut self.evidence);
         evidence.sort_unstable();
         evidence.dedup();
@@ -119,16 +126,13 @@ impl ReconstructedLog {
             }
             for (offset, value) in claims {
                 let version = self.values.get_mut(value).expect("evidence was entered");
-                if let Some(first) = version.first {
-                    // Report a duplicated value only once, at its second occurrence.
-                    if version.last == first {
-                        let one = version.first_offset;
-                        verdict.duplicated.count_occurrence(|| {
-                            format!("{name}: value {value} appears at offsets {one} and {offset}")
-                        });
-                    }
-                }
-                if version.first.is_none() {
+                if version.first.is_some() {
+                    let offsets = copies.entry(*value).or_insert_with(|| {
+                        repeated.push(*value);
+                        vec![version.first_offset]
+                    });
+                    offsets.push(*offset);
+                } else {
                     (version.first, version.first_offset) = (Some(place), *offset);
                 }
                 version.last = place;
@@ -136,6 +140,19 @@ impl ReconstructedLog {
                     version.place.get_or_insert(place);
                 }
             }
+        }
+        for value in repeated {
+            let offsets = &copies[&value];
+            let numbers: HashSet<_> =
+                offsets.iter().filter_map(|it| self.sequences.get(it)).collect();
+            let is_resent = numbers.len() == offsets.len();
+            let finding = if is_resent { &mut verdict.resent } else { &mut verdict.duplicated };
+            finding.count_record(key, value, || {
+                format!(
+                    "{name}: value {value} appears at offsets {} and {}",
+                    offsets[0], offsets[1]
+                )
+            });
         }
     }
 }
@@ -154,6 +171,9 @@ pub(super) fn reconstruct_logs(
         for send in operation.sends() {
             let version = keys[send.key as usize].values.entry(send.value).or_default();
             version.writer = Some(index as u32);
+        }
+        if let ClientAction::Sequences(key, sequences) = &operation.action {
+            keys[*key as usize].sequences.extend(sequences.iter().copied());
         }
         for poll in operation.read_committed_polls() {
             let key = &mut keys[poll.key as usize];
@@ -184,11 +204,8 @@ pub(super) fn reconstruct_logs(
             }
         }
     }
-    for (key, versions) in keys.iter_mut().enumerate() {
-        versions.build_order_and_report_conflicts(
-            history.partition_name(key as InternedPartitionId),
-            verdict,
-        );
+    for (key, versions) in (0..).zip(&mut keys) {
+        versions.build_order_and_report_conflicts(key, history.partition_name(key), verdict);
     }
     keys
 }

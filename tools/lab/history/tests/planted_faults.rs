@@ -19,6 +19,22 @@ fn value_at(key: u32, offset: i64) -> u64 {
     offset as u64 * u64::from(KEYS) + u64::from(key)
 }
 
+#[test]
+fn a_second_copy_is_the_fault_of_the_cluster_unless_its_sequence_number_differs() {
+    let counts = |sequences: &str| {
+        let text = format!(
+            r#"{{"process":0,"outcome":"ok","send":["t-0",1,7]}}
+            {{"process":9,"outcome":"ok","sequences":["t-0",[{sequences}]]}}
+            {{"process":9,"outcome":"ok","poll":[["t-0",[[0,7],[1,7]]]]}}"#
+        );
+        let verdict = check(&history::read(text.as_bytes()).unwrap(), FinalReadCoverage::Complete);
+        (verdict.duplicated.count, verdict.resent.count)
+    };
+    assert_eq!(counts("[0,[5,0,3]],[1,[5,1,0]]"), (0, 1));
+    assert_eq!(counts("[0,[5,0,3]],[1,[5,0,3]]"), (1, 0));
+    assert_eq!(counts("[0,[5,0,3]]"), (1, 0));
+}
+
 fn operation(process: u32, outcome: OperationOutcome, action: ClientAction) -> Operation {
     Operation { process, outcome, action }
 }

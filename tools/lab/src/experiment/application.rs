@@ -1,9 +1,15 @@
 //! The `[application]` section, for `janus lab run EXPERIMENT -- COMMAND`.
 
-use application_history::Allowance;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use application_history::{Allowance, token};
 use serde::Deserialize;
 
 use super::file::{one_or_more, some_within};
+
+/// The default of `timeout_s`. It exceeds librdkafka's request timeout (60 s).
+const DEFAULT_TIMEOUT_S: u32 = 90;
 
 /// How the lab runs and checks the user's application.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
@@ -17,8 +23,11 @@ pub struct ApplicationConfig {
     pub topics: Vec<String>,
     /// The application's input topic, which the lab fills with test records.
     pub input: Option<String>,
-    /// The template for the value of each input record. `{n}` is replaced with the record's number.
+    /// The template for the value of each input record. `{n}` is replaced with the record's number,
+    /// and `{token}` with its token.
     pub input_value: Option<String>,
+    /// Templates that take turns, in place of `input_value`.
+    pub input_values: Vec<String>,
     /// While the application is this many records behind, the input slows to a trickle.
     #[serde(deserialize_with = "some_within::<_, 1, 1_000_000>")]
     pub input_backlog: Option<u32>,
@@ -26,8 +35,15 @@ pub struct ApplicationConfig {
     #[serde(deserialize_with = "some_within::<_, 1, 64>")]
     pub share_consumers: Option<u32>,
     /// The application's output topic. The application must write one record to it for each input
-    /// record, with the same key.
+    /// record.
     pub output: Option<String>,
+    /// For each topic, how many records each input got in a run without faults.
+    pub expected_outputs: BTreeMap<String, Vec<i32>>,
+    /// How many copies of the application run. The default is 1.
+    #[serde(deserialize_with = "some_within::<_, 1, 16>")]
+    pub instances: Option<u32>,
+    /// Whether an instance that exits after the first fault is started again.
+    pub restart: bool,
     /// A shell command that checks the application's side effects outside Kafka.
     pub verify: Option<String>,
     /// The kinds of anomaly, such as duplicates, that are reported but do not fail the run.
@@ -69,6 +85,29 @@ impl ApplicationConfig {
         Some(["sh", "-c", &script, janus].into_iter().chain(consume).map(String::from).collect())
     }
 
+    pub(crate) fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout_s.unwrap_or(DEFAULT_TIMEOUT_S).into())
+    }
+
+    pub(crate) fn instance_count(&self) -> usize {
+        self.instances.unwrap_or(1) as usize
+    }
+
+    /// The key of an input. A `verify` command may count on numbers from 0.
+    pub(crate) fn input_number(&self, index: u32) -> u32 {
+        if self.verify.is_some() { index } else { token::of_input(index) }
+    }
+
+    /// The templates of the inputs. They are sent as written if the user has said how to check them.
+    pub(crate) fn input_templates(&self) -> Vec<String> {
+        let own = [self.input_value.clone().unwrap_or_else(|| "{n}".into())];
+        let templates = if self.input_values.is_empty() { &own[..] } else { &self.input_values };
+        match self.output.is_some() || self.verify.is_some() {
+            true => templates.to_vec(),
+            false => templates.iter().map(|it| token::add_placeholder(it)).collect(),
+        }
+    }
+
     /// The topics that the lab creates.
     pub(crate) fn all_topics(&self) -> impl Iterator<Item = &String> {
         self.input.iter().chain(&self.output).chain(&self.topics)
@@ -79,6 +118,7 @@ impl ApplicationConfig {
         for (key, is_set) in [
             ("output", self.output.is_some()),
             ("input_value", self.input_value.is_some()),
+            ("input_values", !self.input_values.is_empty()),
             ("share_consumers", self.share_consumers.is_some()),
         ] {
             if is_set && self.input.is_none() {
@@ -90,6 +130,12 @@ impl ApplicationConfig {
                 "output".into(),
                 "the input and the output must be different topics".into(),
             ));
+        }
+        if self.input_value.is_some() && !self.input_values.is_empty() {
+            return Err(("input_values".into(), "set either input_value or input_values".into()));
+        }
+        if self.port != 0 && self.instances > Some(1) {
+            return Err(("instances".into(), "only one instance can use application.port".into()));
         }
         let is_legal = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
         match self

@@ -31,6 +31,8 @@ pub struct Fault {
     pub aim: Option<Aim>,
     /// How long the proxy holds the aimed request or its response before the fault, in seconds.
     pub hold_s: f64,
+    /// How long the fault waits for the aimed request, in seconds.
+    pub wait_s: f64,
     /// Whether the fault is a brief stall that should cause no failover and not count as an outage.
     pub transient: bool,
 }
@@ -95,6 +97,8 @@ pub enum FaultKind {
     Pause,
     /// A rolling restart.
     Restart,
+    /// Starts one more instance of the application.
+    Join,
     /// Partitions the target from other servers. Clients can still reach it.
     Cut(BlockedDirection),
     /// Adds latency and jitter to the target's links to other servers.
@@ -196,7 +200,12 @@ impl FaultKind {
     fn runs_to_completion(self) -> bool {
         matches!(
             self,
-            Self::Restart | Self::Replace | Self::Switch | Self::LoseResponse | Self::None
+            Self::Restart
+                | Self::Join
+                | Self::Replace
+                | Self::Switch
+                | Self::LoseResponse
+                | Self::None
         )
     }
 }
@@ -214,6 +223,7 @@ struct RawFault {
     stop: Option<TargetList>,
     pause: Option<TargetList>,
     restart: Option<TargetList>,
+    join: Option<TargetList>,
     cut: Option<TargetList>,
     way: Option<BlockedDirection>,
     from: Option<TargetList>,
@@ -237,6 +247,7 @@ struct RawFault {
     after: Option<AimedRequest>,
     topic: Option<String>,
     hold_s: Option<f64>,
+    wait_s: Option<f64>,
     during: Option<SwitchStep>,
     #[serde(default)]
     transient: bool,
@@ -283,8 +294,10 @@ enum RawSwitchValue {
     Mode,
 }
 
-const ACTS: &str = "kill, stop, pause, restart, cut, delay, throttle, disk, unplug, flip, replace, switch, \
-                    clock, lose_response, none";
+const ACTS: &str = "kill, stop, pause, restart, join, cut, delay, throttle, disk, unplug, flip, replace, \
+                    switch, clock, lose_response, none";
+/// The default of `wait_s`.
+const WAIT_S: f64 = 15.0;
 /// The upper bound on a fault's start time and duration.
 const SECONDS_MAX: f64 = 24.0 * 3600.0;
 
@@ -322,6 +335,7 @@ impl RawFault {
             (self.stop.take(), FaultKind::Stop),
             (self.pause.take(), FaultKind::Pause),
             (self.restart.take(), FaultKind::Restart),
+            (self.join.take(), FaultKind::Join),
             (self.cut.take(), FaultKind::Cut(self.way.unwrap_or_default())),
             (self.delay.take(), delay),
             (self.throttle.take(), FaultKind::Throttle { kb_per_s: self.kb_per_s.unwrap_or(0) }),
@@ -358,9 +372,11 @@ impl RawFault {
         let mut given =
             given.into_iter().filter_map(|(side, request)| Some((side, ApiKey::from(request?))));
         let Some((side, api)) = given.next() else {
-            let has_option = self.topic.is_some() || self.hold_s.is_some();
+            let has_option = self.topic.is_some() || self.hold_s.or(self.wait_s).is_some();
             return if has_option {
-                Err("`topic` and `hold_s` are only valid with before, after or lose_response")
+                Err(
+                    "`topic`, `hold_s` and `wait_s` are only valid with before, after or lose_response",
+                )
             } else {
                 Ok(None)
             };
@@ -456,14 +472,19 @@ impl TryFrom<RawFault> for Fault {
         if whom.contains(&FaultTarget::Command) && act != FaultKind::Kill {
             return Err("the target 'command' only supports kill".into());
         }
+        let is_deployment = matches!(act, FaultKind::Restart | FaultKind::Join)
+            && whom == [FaultTarget::Application];
+        if act == FaultKind::Join && !is_deployment {
+            return Err("join only supports the target 'application'".into());
+        }
         if whom.contains(&FaultTarget::Application)
             && !matches!(act, FaultKind::Kill | FaultKind::Stop | FaultKind::Pause)
             && !act.is_network_fault()
+            && !is_deployment
         {
-            return Err(
-                "the target 'application' supports kill, stop, pause, cut, delay and throttle"
-                    .into(),
-            );
+            let reason = "the target 'application' supports kill, stop, pause, cut, delay and \
+                          throttle, and as the only target restart and join";
+            return Err(reason.into());
         }
         let lasts = match (act.runs_to_completion(), form.for_s, form.for_sessions) {
             (_, Some(_), Some(_)) => return Err("specify for_s or for_sessions, not both".into()),
@@ -480,11 +501,12 @@ impl TryFrom<RawFault> for Fault {
             }
         };
         let (for_s, for_sessions) = (form.for_s.unwrap_or(0.0), form.for_sessions.unwrap_or(0.0));
-        let numbers = [form.at_s, form.spread_s, for_s, for_sessions, hold_s];
+        let wait_s = form.wait_s.unwrap_or(WAIT_S);
+        let numbers = [form.at_s, form.spread_s, for_s, for_sessions, hold_s, wait_s];
         if !numbers.iter().all(|number| (0.0..=SECONDS_MAX).contains(number)) {
             return Err("times must be between 0 and 86400 seconds".into());
         }
         let RawFault { at_s, spread_s, during, transient, .. } = form;
-        Ok(Self { at_s, spread_s, act, whom, from, lasts, during, aim, hold_s, transient })
+        Ok(Self { at_s, spread_s, act, whom, from, lasts, during, aim, hold_s, wait_s, transient })
     }
 }

@@ -30,7 +30,7 @@ pub use file::{FileError, line_of_key};
 pub use properties::{Acks, Properties};
 pub use sweep::{Metric, Sweep};
 pub use topology::RegionTopology;
-pub use trials::{Trial, TrialOptions, choose_trials};
+pub use trials::{Instances, Trial, TrialOptions, choose_trials};
 pub use workload::{ClientProfile, DeliveryGuarantee, WorkloadConfig};
 
 use serde::{Deserialize, Serialize};

@@ -24,6 +24,7 @@ mod payload;
 mod producer;
 mod reader;
 mod retention;
+mod sequences;
 pub(crate) mod settings;
 mod transactional;
 
@@ -266,6 +267,9 @@ pub struct LoadReport {
     pub stopped: Vec<String>,
     /// Warnings that the topic could not be read back to its end, or that a consumer stopped early.
     pub remarks: Vec<String>,
+    /// The error of a producer's first failed delivery.
+    #[serde(skip)]
+    pub delivery_error: Option<String>,
     /// The librdkafka settings of the workload's clients. They are reported because they affect the
     /// length of every measured stall.
     pub client: Settings,
@@ -518,13 +522,11 @@ impl RunningWorkload {
         let acknowledgements = evidence::take_sorted_acknowledgements(&run);
         let evidence = ClientHistories { topic: &options.topic, run: &run, logs };
         let sent = evidence.sent_count();
-        let history = evidence.into_history();
-        let (history, verdict) = tokio::task::spawn_blocking(move || {
-            let verdict = history::check(&history, final_read);
-            (history, verdict)
-        })
-        .await
-        .context("the checker crashed")?;
+        let (mut history, mut verdict) = check(evidence.into_history(), final_read).await?;
+        if verdict.duplicated.count > 0 {
+            sequences::add(&mut history, &verdict, &options.bootstrap, &options.topic).await;
+            (history, verdict) = check(history, final_read).await?;
+        }
         Ok(LoadReport {
             verdict,
             at_risk: at_risk.len() as u64,
@@ -540,6 +542,7 @@ impl RunningWorkload {
             final_read_complete: final_read == FinalReadCoverage::Complete,
             stopped,
             remarks,
+            delivery_error: run.sends.iter().find_map(|it| lock(it).first_error.clone()),
             client: options.client,
             acknowledgements,
             producer_errors: run
@@ -550,6 +553,17 @@ impl RunningWorkload {
             history,
         })
     }
+}
+
+async fn check(
+    history: History,
+    final_read: FinalReadCoverage,
+) -> anyhow::Result<(History, Verdict)> {
+    let checked = tokio::task::spawn_blocking(move || {
+        let verdict = history::check(&history, final_read);
+        (history, verdict)
+    });
+    checked.await.context("the checker crashed")
 }
 
 /// Reads everything that is in the topic, from its beginning to its end.

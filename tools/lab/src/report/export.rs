@@ -118,9 +118,16 @@ pub(super) fn csv(parts: &[ExportedExperiment<'_>]) -> String {
 }
 
 /// Renders JUnit XML. A failed repeat is a `failure`. An unknown result is an `error`, so that no
-/// CI system counts it as a pass.
-pub(super) fn junit(parts: &[ExportedExperiment<'_>]) -> String {
-    junit_document(html! { @for part in parts { (test_suite(part)) } })
+/// CI system counts it as a pass. So is each of the reasons in `untraced`.
+pub(super) fn junit(parts: &[ExportedExperiment<'_>], untraced: &[String]) -> String {
+    junit_document(html! {
+        @for part in parts { (test_suite(part)) }
+        @for reason in untraced {
+            testsuite name="tracing" tests="1" errors="1" {
+                testcase classname="tracing" name="inputs are traced" { error type="unknown" message=(reason) {} }
+            }
+        }
+    })
 }
 
 fn junit_document(suites: Markup) -> String {

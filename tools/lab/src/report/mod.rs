@@ -2,6 +2,8 @@
 //!
 //! `single`, `suite` and `sweep` are the pages. `page`, `charts` and `figures` are their parts.
 
+mod anomaly;
+mod answers;
 mod campaigns;
 mod charts;
 mod comparison;
@@ -28,12 +30,13 @@ use anyhow::{Context, Result};
 use crate::run::{RunDirectory, RunPlan, RunResults, read_experiment, read_json, write_json};
 use export::ExportedExperiment;
 
+pub use answers::TopicAnswer;
 pub use campaigns::{Campaign, campaigns_table};
 pub use data::{
     Caveat, RepeatSummary, Report, SystemReport, combine_verdicts, max_or_zero, median,
 };
 pub use differences::ConditionDifference;
-pub use guarantees::{GuaranteesReport, TopicAnswer};
+pub use guarantees::GuaranteesReport;
 pub use incident::incident_page;
 pub use suite::SuiteReport;
 pub use sweep::{SweepPoint, SweepReport};
@@ -46,7 +49,7 @@ fn write_text(path: &Path, text: &str) -> Result<()> {
 /// Writes `results.csv` and `junit.xml` to the directory of `page`.
 fn write_csv_and_junit(page: &Path, parts: &[ExportedExperiment<'_>]) -> Result<()> {
     write_text(&page.with_file_name("results.csv"), &export::csv(parts))?;
-    write_text(&page.with_file_name("junit.xml"), &export::junit(parts))
+    write_text(&page.with_file_name("junit.xml"), &export::junit(parts, &[]))
 }
 
 /// Writes one CSV and one JUnit file for the runs in the subdirectories of `directory`. Each run is
@@ -80,10 +83,14 @@ pub fn write(plan: &RunPlan, results: &RunResults) -> Result<Report> {
 pub fn write_guarantees(report: &GuaranteesReport) -> Result<()> {
     write_json(&report.report.with_extension("json"), report)?;
     write_text(&report.report, &report.render_page())?;
-    write_combined_csv_and_junit(
-        report.report.parent().unwrap_or(Path::new(".")),
-        report.reports.iter(),
-    )
+    let trials = report.trials.iter().zip(&report.reports);
+    let parts = Vec::from_iter(trials.map(|(it, report)| ExportedExperiment {
+        name: &it.name,
+        point: None,
+        report,
+    }));
+    write_text(&report.report.with_file_name("results.csv"), &export::csv(&parts))?;
+    write_text(&report.report.with_file_name("junit.xml"), &export::junit(&parts, &report.untraced))
 }
 
 /// Writes the report of the standard suite to its output directory.

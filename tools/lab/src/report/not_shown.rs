@@ -104,6 +104,11 @@ fn application_caveats(experiment: &Experiment, runs: &[&ApplicationResult]) -> 
         list(&rare)
     );
     let kills = experiment.faults.iter().any(|it| it.whom.contains(&FaultTarget::Application));
+    let is_traced = runs
+        .iter()
+        .flat_map(|it| it.topics.values())
+        .any(|it| it.written.as_ref().is_some_and(|it| it.traced));
+    let is_checked = is_traced || application.verify.is_some();
     let all = [
         (!rare.is_empty(), "Rare writes", rare_why.as_str()),
         (
@@ -112,7 +117,7 @@ fn application_caveats(experiment: &Experiment, runs: &[&ApplicationResult]) -> 
             "After a crash, the lab removed the dead consumers from their groups. Without that, their successors wait for up to session.timeout.ms",
         ),
         (
-            application.output.is_none(),
+            !is_checked,
             "Records that were never sent",
             "The proxy cannot see what the application or its client dropped",
         ),
@@ -122,9 +127,9 @@ fn application_caveats(experiment: &Experiment, runs: &[&ApplicationResult]) -> 
             "Some records were never acknowledged. The proxy cannot see what the application told its callers",
         ),
         (
-            application.output.is_none() && runs.iter().any(|it| it.consumed > 0),
+            !is_checked && runs.iter().any(|it| it.consumed > 0),
             "Processing",
-            "A fetched record may not have been processed. Set application.output to check that",
+            "A fetched record may not have been processed. Set application.output or application.verify to check that",
         ),
         (
             application.verify.is_none(),

@@ -168,7 +168,7 @@ impl Workload for BuiltInWorkload<'_> {
         Ok(self.subject.clone())
     }
 
-    fn application(&self) -> Option<&ApplicationSupervisor> {
+    fn application(&self) -> Option<&Arc<ApplicationSupervisor>> {
         None
     }
 
@@ -298,6 +298,7 @@ fn check(
         unhealthy: cluster.complete.as_ref().err(),
         stopped: &load.stopped,
         remarks: &load.remarks,
+        delivery_error: load.delivery_error.as_deref(),
         cut_off: load.cut_off,
     }
     .decide_verdict();

@@ -135,6 +135,12 @@ pub struct ApplicationResult {
     pub regions: Vec<String>,
     /// The directory with the output of the application.
     pub logs: PathBuf,
+    /// How often an instance has exited by itself, and was restarted.
+    #[serde(default)]
+    pub exits: usize,
+    /// Whether the `verify` command has passed, if one has run.
+    #[serde(default)]
+    pub verified: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]

@@ -40,6 +40,7 @@ pub(super) fn describe_injected_fault(fault: &Fault, servers: &[ServerId]) -> St
         FaultKind::Stop => "shut down",
         FaultKind::Pause => "paused",
         FaultKind::Restart => "restarted",
+        FaultKind::Join => "added an instance to",
         FaultKind::Cut(BlockedDirection::Both) => "isolated",
         FaultKind::Cut(BlockedDirection::In) => "blocked the inbound traffic of",
         FaultKind::Cut(BlockedDirection::Out) => "blocked the outbound traffic of",

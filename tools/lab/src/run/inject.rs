@@ -25,7 +25,7 @@ use super::confirm::{LivenessProbe, PreFaultConnections, ServerProber};
 use super::describe::{describe_injected_fault, describe_message, join_server_names};
 use super::network_faults::{self, LinkEndpoint, NetworkFaults};
 use super::operations::{ClusterOperationResult, run_cluster_operation, signal_if_running};
-use super::schedule::{AIM_TIMEOUT, HeldMessage, Schedule, Step, microseconds};
+use super::schedule::{HeldMessage, Schedule, Step, microseconds};
 use super::supervisor::ApplicationSupervisor;
 use super::switch::ModeSwitchTracker;
 use super::targets::TargetResolver;
@@ -89,7 +89,7 @@ pub(super) struct FaultInjector<'a> {
     system: &'a Arc<dyn SystemUnderTest>,
     experiment: &'a Experiment,
     targets: TargetResolver<'a>,
-    application: Option<&'a ApplicationSupervisor>,
+    application: Option<&'a Arc<ApplicationSupervisor>>,
     clock: RunClock,
     random: StdRng,
     /// The number of the current repeat, starting at 1.
@@ -114,7 +114,7 @@ impl<'a> FaultInjector<'a> {
         experiment: &'a Experiment,
         number: u32,
         targets: TargetResolver<'a>,
-        application: Option<&'a ApplicationSupervisor>,
+        application: Option<&'a Arc<ApplicationSupervisor>>,
         clock: RunClock,
     ) -> Result<Self> {
         let system = targets.system;
@@ -127,10 +127,7 @@ impl<'a> FaultInjector<'a> {
             random: StdRng::seed_from_u64(experiment.repeat_seed(number)),
             number,
             switch: None,
-            network: NetworkFaults::new(
-                system.network(),
-                application.map(ApplicationSupervisor::proxy),
-            ),
+            network: NetworkFaults::new(system.network(), application.map(|it| it.proxy())),
             endpoints: ServerProber::discover_endpoints(system.as_ref()).await?,
             active: Arc::default(),
             disk_accesses: BTreeSet::new(),
@@ -143,7 +140,7 @@ impl<'a> FaultInjector<'a> {
         mut self,
         mut notify: impl FnMut(InjectorEvent<'_>),
     ) -> Result<Vec<InjectedFault>> {
-        let proxy = self.application.map(ApplicationSupervisor::proxy);
+        let proxy = self.application.map(|it| it.proxy());
         let mut schedule =
             Schedule::draw(self.experiment, self.number, proxy, self.clock, &mut self.random);
         let mut done: Vec<InjectedFault> = Vec::new();
@@ -158,10 +155,7 @@ impl<'a> FaultInjector<'a> {
                     let fault = &self.experiment.faults[fault];
                     let (what, at_us) = (describe_injected_fault(fault, &[]), self.clock.now_us());
                     let message = fault.aim.as_ref().map(describe_message).unwrap_or_default();
-                    let why = format!(
-                        "the application had no {message} within {} s",
-                        AIM_TIMEOUT.as_secs()
-                    );
+                    let why = format!("the application had no {message} within {} s", fault.wait_s);
                     notify(InjectorEvent::Begins { what: &why, transient: true });
                     let (until_us, without_effect) = (Some(at_us), Some(why));
                     done.push(InjectedFault {
@@ -187,6 +181,15 @@ impl<'a> FaultInjector<'a> {
                         (FaultKind::LoseResponse | FaultKind::None, _) => {
                             injected.until_us = Some(self.clock.now_us());
                             notify(InjectorEvent::Applied);
+                        }
+                        (act, FaultDuration::Once) if fault.whom == [FaultTarget::Application] => {
+                            let application =
+                                self.application.context("no application is running")?.clone();
+                            let (clock, number) = (self.clock, done.len());
+                            background_tasks.spawn(async move {
+                                let what = application.deploy(act == FaultKind::Join).await;
+                                (number, clock.now_us(), what)
+                            });
                         }
                         (_, FaultDuration::Once) => {
                             let (system, clock) = (self.system.clone(), self.clock);
@@ -269,8 +272,9 @@ impl<'a> FaultInjector<'a> {
         number: usize,
         notify: &mut impl FnMut(InjectorEvent<'_>),
     ) -> Result<(InjectedFault, PreFaultConnections)> {
-        let targets =
-            TargetResolver { receiver: held.as_ref().map(|it| it.receiver), ..self.targets };
+        let (receiver, instance) =
+            held.as_ref().map(|it| (it.route.broker, it.route.instance)).unzip();
+        let targets = TargetResolver { receiver, ..self.targets };
         let meant = targets.resolve_all(&fault.whom, &mut self.random).await?;
         let running = targets.running_servers()?;
         // Target the running servers, and also those that another active fault has stopped, because
@@ -353,7 +357,7 @@ impl<'a> FaultInjector<'a> {
             let exited = signalled.iter().filter(|_| ends_processes(fault));
             injected.events.extend(exited.map(|id| (*id, at_us, Event::Exited)));
             if let Some(application) = application {
-                application.begin_fault(number, signal).await;
+                application.begin_fault(number, signal, instance).await;
             }
         }
         if let (true, Some(switch)) = (fault.whom.contains(&FaultTarget::Command), &mut self.switch)
@@ -374,7 +378,7 @@ impl<'a> FaultInjector<'a> {
         }
         held.into_iter().for_each(|it| pass_on_or_drop(it, fault, &injected));
         if let Some(application) = application.filter(|_| ends_processes(fault)) {
-            application.confirm_exit().await;
+            application.confirm_exit(number).await;
         }
         Ok((injected, connections))
     }
@@ -456,6 +460,7 @@ impl<'a> FaultInjector<'a> {
                 }
             }
             FaultKind::Restart
+            | FaultKind::Join
             | FaultKind::Replace
             | FaultKind::Switch
             | FaultKind::LoseResponse
@@ -595,7 +600,7 @@ fn ends_processes(fault: &Fault) -> bool {
 /// otherwise.
 fn pass_on_or_drop(held: HeldMessage, fault: &Fault, injected: &InjectedFault) {
     let is_from_target = fault.aim.as_ref().is_some_and(|it| it.side == Side::After)
-        && injected.servers.contains(&ServerId::broker(held.receiver));
+        && injected.servers.contains(&ServerId::broker(held.route.broker));
     let is_dropped = ends_processes(fault) && (injected.targets_application || is_from_target);
     if !is_dropped && fault.act != FaultKind::LoseResponse {
         held.interception.release();

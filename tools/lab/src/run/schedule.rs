@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use application_history::{Interception, Proxy};
+use application_history::{Interception, Proxy, Route};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::index;
@@ -13,13 +13,9 @@ use tokio::task::JoinSet;
 use crate::experiment::{Experiment, Fault};
 use crate::publisher::RunClock;
 
-/// How long an aimed fault waits for its request.
-pub(super) const AIM_TIMEOUT: Duration = Duration::from_secs(15);
-
 /// A request or response that the proxy holds for an aimed fault.
 pub(super) struct HeldMessage {
-    /// The broker that the request was sent to.
-    pub receiver: i32,
+    pub route: Route,
     pub interception: Interception,
 }
 
@@ -107,14 +103,15 @@ impl<'a> Schedule<'a> {
                     if let Some(aim) = self.faults[fault].aim.clone() =>
                 {
                     let mut interception =
-                        self.proxy.context("no application is running")?.intercept(aim);
-                    let hold = Duration::from_secs_f64(self.faults[fault].hold_s);
+                        self.proxy.context("no application is running")?.intercept(aim, None);
+                    let Fault { hold_s, wait_s, .. } = self.faults[fault];
+                    let [hold, wait] = [hold_s, wait_s].map(Duration::from_secs_f64);
                     self.armed.spawn(async move {
-                        let Some(receiver) = interception.wait(AIM_TIMEOUT).await else {
+                        let Some(route) = interception.wait(wait).await else {
                             return Step::Miss { fault };
                         };
                         tokio::time::sleep(hold).await;
-                        Step::Inject { fault, held: Some(HeldMessage { receiver, interception }) }
+                        Step::Inject { fault, held: Some(HeldMessage { route, interception }) }
                     });
                 }
                 (_, step) => return Ok(Some(step)),

@@ -21,6 +21,7 @@ pub(super) struct VerdictInputs<'a> {
     pub unhealthy: Option<&'a anyhow::Error>,
     pub stopped: &'a [String],
     pub remarks: &'a [String],
+    pub delivery_error: Option<&'a str>,
     pub cut_off: bool,
 }
 
@@ -85,6 +86,16 @@ impl VerdictInputs<'_> {
             )
         }));
         open.extend(unmeasured);
+        if self.verdict.resent.count > 0 && self.guarantee != DeliveryGuarantee::AtLeastOnce {
+            open.push(format!(
+                "the lab's producer sent {} again with a new epoch or sequence number{}, and no \
+                 broker can recognize such a duplicate",
+                plain_count_with_noun(self.verdict.resent.count, "record"),
+                self.delivery_error
+                    .map(|it| format!(" after the error \"{it}\""))
+                    .unwrap_or_default()
+            ));
+        }
         if !self.judge.noticed {
             open.push("the checker self-test failed to detect a removed record".into());
         }
@@ -142,6 +153,7 @@ mod tests {
                 unhealthy: None,
                 stopped: &[],
                 remarks,
+                delivery_error: None,
                 cut_off,
             };
             inputs.decide_verdict().0

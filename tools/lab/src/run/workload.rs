@@ -58,7 +58,7 @@ pub(super) trait Workload {
     async fn wait_until_steady(&mut self) -> Result<Subject>;
 
     /// The user's application, which faults may target.
-    fn application(&self) -> Option<&ApplicationSupervisor>;
+    fn application(&self) -> Option<&Arc<ApplicationSupervisor>>;
 
     fn on_fault(&self, event: &InjectorEvent<'_>);
 

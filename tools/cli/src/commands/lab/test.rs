@@ -6,26 +6,28 @@ use std::path::PathBuf;
 use anyhow::Result;
 use application_history::FindingKind;
 use clap::{Args, ValueEnum};
-use history::VerdictKind;
-use lab::experiment::{Trial, TrialOptions, choose_trials};
-use lab::report::{GuaranteesReport, Report, write_guarantees};
+use lab::experiment::TrialOptions;
+use lab::report::{GuaranteesReport, write_guarantees};
 use lab::run::shell_quote;
 use util::{UsageError, text};
 
-use super::show::{run_and_write_report, verdict_to_result_with_reasons};
-use super::{ExperimentSource, ModeSelection, Run, parse_override};
+use super::show::verdict_to_result_with_reasons;
+use super::trials::TrialRunner;
+use super::{ModeSelection, Run, parse_override};
 use crate::arguments::GlobalOptions;
-use crate::commands::up::ShutdownSignals;
 use crate::output::{Format, Output, Table};
 
+/// The maximum number of lines in `--input-file`.
+const SAMPLES_MAX: usize = 10_000;
 /// Without `--max-stall-ms`, a write that waits for longer gets a cause and a remedy, and passes.
 const STALL_EXPLAINED_MS: u32 = 10_000;
 
 /// Find out what your application guarantees for each topic
 ///
-/// Watches one run without faults. Then it loses responses, and crashes the application and the
-/// brokers at the requests that it saw, each time on a new cluster. Exits with 1 if a trial fails,
-/// and with 3 if one is inconclusive.
+/// Watches one run without faults. Then it loses responses, crashes the application and the
+/// brokers at the requests that it saw, and deploys the application again, each time on a new
+/// cluster. Exits with 1 if a trial fails, and with 3 if one is inconclusive or the inputs cannot
+/// be traced.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus lab test -- python producer.py\n  \
     janus lab test --input-topic orders --output-topic invoices -- java -jar billing.jar\n  \
@@ -37,7 +39,10 @@ pub(crate) struct Test {
     /// Topic that the application consumes, and that the lab fills with numbered records
     #[arg(long, value_name = "TOPIC")]
     input_topic: Option<String>,
-    /// Topic that must get one record for each input record, with the same key
+    /// File with a sample input on each line, used in turn
+    #[arg(long, value_name = "FILE", requires = "input_topic")]
+    input_file: Option<PathBuf>,
+    /// Topic that must get one record for each input record
     #[arg(long, value_name = "TOPIC", requires = "input_topic")]
     output_topic: Option<String>,
     /// Further topics to create before the application starts
@@ -52,6 +57,12 @@ pub(crate) struct Test {
     /// How long a leader hangs; 0 leaves that trial out
     #[arg(long, value_name = "SECONDS", default_value_t = 35, value_parser = clap::value_parser!(u32).range(..=3600))]
     hang_s: u32,
+    /// How many instances of a consumer run in the trials that stop one
+    #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=2))]
+    instances: u8,
+    /// How many trials run side by side [default: from the cores and the memory]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
+    jobs: Option<u8>,
     /// Coordination mode of the Janus cluster
     #[arg(long, value_enum, default_value = "raft")]
     mode: ModeSelection,
@@ -76,7 +87,7 @@ impl Test {
         if self.mode == ModeSelection::None {
             return Err(UsageError::new("--mode must be raft, zookeeper or both").into());
         }
-        let (output, (options, set)) = (common.output(), self.options_and_overrides());
+        let (output, (options, set)) = (common.output(), self.options_and_overrides()?);
         let mut run = Run {
             command: self.command,
             mode: Some(self.mode),
@@ -93,52 +104,31 @@ impl Test {
             );
             return Err(UsageError::new(reason).into());
         }
-        let (mut trials, mut reports) = (vec![Trial::without_faults()], Vec::new());
-        let mut interrupts = ShutdownSignals::new()?;
-        while let Some(trial) = trials.get(reports.len()) {
-            let name = trial.name.to_owned();
-            let source = ExperimentSource {
-                file: Some(name.clone()),
-                name,
-                text: trial.experiment_text(&options),
-            };
-            let experiment = run.parse_experiment(&source, &run.set)?;
-            let plan = run.confirm_and_prepare_run(
-                experiment,
-                &source,
-                self.mode,
-                &directory.join(trial.name),
-            )?;
-            output.note(match reports.len() {
-                0 => "watching the application without faults".to_owned(),
-                number => format!("trial {number} of {}: {}", trials.len() - 1, trial.event),
-            });
-            let report = run_and_write_report(&plan, &mut interrupts, &output).await?;
-            if reports.is_empty()
-                && let Some(run) = report.runs.first()
-                && let Some(seen) = &run.application
-            {
-                let startup_s =
-                    (report.seconds / report.runs.len() as u64) as f64 - run.cost.seconds;
-                trials.extend(choose_trials(&seen.topics, startup_s, &options));
-            }
-            let is_last = ends_test(&report, reports.is_empty());
-            reports.push(report);
-            if is_last {
-                break;
-            }
-        }
+        let runner = TrialRunner {
+            run: &run,
+            mode: self.mode,
+            options: &options,
+            directory: &directory,
+            output: &output,
+        };
+        let (trials, restrictions) =
+            runner.run_all(self.instances == 2, self.jobs.map(usize::from)).await?;
         let arguments = Vec::from_iter(std::env::args().skip(1).map(|it| shell_quote(&it)));
         let command = format!("janus {}", arguments.join(" "));
-        let report =
-            GuaranteesReport::new(&trials, reports, command, directory.join("report.html"));
+        let report = GuaranteesReport::new(
+            trials,
+            &options,
+            restrictions,
+            command,
+            directory.join("report.html"),
+        );
         write_guarantees(&report)?;
         print(&report, &output)?;
         verdict_to_result_with_reasons(report.verdict, &report.reasons())
     }
 
     /// A `--set` of a setting that the trials are chosen by becomes an option.
-    fn options_and_overrides(&self) -> (TrialOptions, Vec<(String, String)>) {
+    fn options_and_overrides(&self) -> Result<(TrialOptions, Vec<(String, String)>), UsageError> {
         let mut set = self.set.clone();
         let mut take =
             |key: &str| Vec::from_iter(set.extract_if(.., |it| it.0 == key)).pop().map(|it| it.1);
@@ -165,33 +155,38 @@ impl Test {
                 .filter(|_| input.is_some())
                 .map(|it| ("limits.read_gap_ms".into(), it.to_string())),
         );
-        let stall_ms = limit_ms.unwrap_or(STALL_EXPLAINED_MS);
-        (
-            TrialOptions {
-                input,
-                output,
-                topics: self.topics.clone(),
-                allow,
-                stall_ms,
-                hang_s: self.hang_s,
-            },
-            set,
-        )
+        let sessions =
+            ["consumer", "share"].map(|it| format!("cluster.set.group.{it}.session.timeout.ms"));
+        let sessions =
+            set.iter().filter(|it| sessions.contains(&it.0)).filter_map(|it| it.1.parse().ok());
+        let options = TrialOptions {
+            input,
+            input_values: self.read_samples()?,
+            output,
+            topics: self.topics.clone(),
+            has_verify: set.iter().any(|it| it.0 == "application.verify"),
+            allow,
+            stall_ms: limit_ms.unwrap_or(STALL_EXPLAINED_MS),
+            hang_s: self.hang_s,
+            session_timeout_ms: sessions.max(),
+        };
+        Ok((options, set))
     }
-}
 
-/// Whether the remaining trials could only wait for the same result again: the application stops
-/// at a fault, or cannot be checked even without one.
-fn ends_test(report: &Report, is_without_faults: bool) -> bool {
-    let applications = || report.runs.iter().filter_map(|it| it.application.as_ref());
-    let has =
-        |kind| applications().flat_map(|it| &it.findings).any(|it| it.kind == kind && !it.allowed);
-    report.interrupted
-        || has(FindingKind::Stopped) && applications().all(|it| it.incomplete.is_empty())
-        || is_without_faults
-            && (report.verdict == VerdictKind::Unknown
-                || has(FindingKind::Unprocessed)
-                || applications().any(|it| !it.incomplete.is_empty()))
+    fn read_samples(&self) -> Result<Vec<String>, UsageError> {
+        let Some(path) = &self.input_file else { return Ok(Vec::new()) };
+        let text = text::read(path).map_err(|error| UsageError::new(error.to_string()))?;
+        let samples = Vec::from_iter(
+            text.split(['\r', '\n']).filter(|it| !it.trim().is_empty()).map(String::from),
+        );
+        match (1..=SAMPLES_MAX).contains(&samples.len()) {
+            true => Ok(samples),
+            false => Err(UsageError::new(format!(
+                "{} must have 1 to {SAMPLES_MAX} samples, one on each line",
+                path.display()
+            ))),
+        }
+    }
 }
 
 fn print(report: &GuaranteesReport, output: &Output) -> Result<()> {
@@ -200,7 +195,8 @@ fn print(report: &GuaranteesReport, output: &Output) -> Result<()> {
             .iter()
             .map(|finding| text::escape(&format!("{}: {finding}", it.topic)).into_owned())
     });
-    let findings = Vec::from_iter(findings);
+    let untraced = report.untraced.iter().map(|it| text::escape(it).into_owned());
+    let findings = Vec::from_iter(findings.chain(untraced));
     output.print_json_or_table(report, || {
         let mut table = Table::new(["topic", "use", "guarantee"]);
         for it in &report.topics {

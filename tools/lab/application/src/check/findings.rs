@@ -1,7 +1,7 @@
 //! Collects the anomalies that the checks find, each with the requests behind its first instance.
 
 use super::index::IndexedHistory;
-use super::{ClientSideCause, Evidence, Finding, Verdict};
+use super::{ClientSideCause, Evidence, Finding, Occasion, Verdict};
 use crate::event::{Event, FindingKind, TimedEvent};
 use crate::narration::describe_event;
 
@@ -21,8 +21,6 @@ impl<'h, 'a> Findings<'h, 'a> {
         }
     }
 
-    /// Counts one anomaly. `describe` is called for the first of its kind, cause and topic, and
-    /// returns an example and the events behind it.
     pub(super) fn count(
         &mut self,
         kind: FindingKind,
@@ -30,12 +28,27 @@ impl<'h, 'a> Findings<'h, 'a> {
         topic: &str,
         describe: impl FnOnce() -> (String, Vec<&'a TimedEvent>),
     ) {
-        let is_same = |it: &&mut Finding| (it.kind, it.cause) == (kind, cause) && it.topic == topic;
+        self.count_on(None, kind, cause, topic, describe);
+    }
+
+    /// Counts one anomaly. `describe` is called for the first of its occasion, kind, cause and topic,
+    /// and returns an example and the events behind it.
+    pub(super) fn count_on(
+        &mut self,
+        occasion: Option<Occasion>,
+        kind: FindingKind,
+        cause: Option<ClientSideCause>,
+        topic: &str,
+        describe: impl FnOnce() -> (String, Vec<&'a TimedEvent>),
+    ) {
+        let is_same = |it: &&mut Finding| {
+            (it.kind, it.cause, it.occasion) == (kind, cause, occasion) && it.topic == topic
+        };
         match self.verdict.findings.iter_mut().find(is_same) {
             Some(finding) => finding.count += 1,
             None => {
                 let (example, events) = describe();
-                self.add(kind, cause, topic, example, events);
+                self.add(kind, cause, topic, example, events).occasion = occasion;
             }
         }
     }
@@ -61,12 +74,16 @@ impl<'h, 'a> Findings<'h, 'a> {
     ) -> &mut Finding {
         let library = events.iter().find_map(|it| self.history.clients.library(&it.event));
         let evidence = self.describe(events);
+        let allowed = self.history.expected.allows(kind, topic);
+        // A stall is allowed only because the user has named no limit.
+        let needs_remedy = !allowed || kind == FindingKind::SlowWrite;
         self.verdict.findings.push_mut(Finding {
             kind,
             count: 1,
             cause,
             example,
-            allowed: self.history.expected.allows(kind, topic),
+            allowed,
+            occasion: None,
             topic: topic.to_owned(),
             is_read: matches!(
                 kind,
@@ -75,7 +92,7 @@ impl<'h, 'a> Findings<'h, 'a> {
                     | FindingKind::SlowRead
                     | FindingKind::Misdelivered
             ),
-            remedy: cause.map(|it| it.remedy(library)),
+            remedy: cause.filter(|_| needs_remedy).map(|it| it.remedy(library)),
             evidence,
         })
     }
@@ -84,7 +101,7 @@ impl<'h, 'a> Findings<'h, 'a> {
     fn describe(&self, mut events: Vec<&'a TimedEvent>) -> Vec<Evidence> {
         let times = || events.iter().map(|it| it.at_us);
         let span = times().min().unwrap_or(0)..times().max().unwrap_or(0);
-        let stops = self.history.entries.iter().filter(|it| it.event == Event::Stop);
+        let stops = self.history.entries.iter().filter(|it| matches!(it.event, Event::Stop { .. }));
         events.extend(stops.filter(|it| span.contains(&it.at_us)));
         let start_us = |it: &TimedEvent| match &it.event {
             Event::Produce(batch) => batch.sent_us,
@@ -116,7 +133,9 @@ impl<'h, 'a> Findings<'h, 'a> {
     }
 
     pub(super) fn finish(mut self) -> Verdict {
-        self.verdict.findings.sort_by_key(|it| (it.allowed, it.kind, it.cause.is_none()));
+        self.verdict
+            .findings
+            .sort_by_key(|it| (it.allowed, it.kind, it.occasion, it.cause.is_none()));
         self.verdict
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use crate::activity::{Activities, Stopped};
+use crate::activity::{Activities, Activity, Stopped};
 use crate::event::{
     Digest, Event, Expectations, History, ProducedBatch, ReadBackLog, TimedEvent, TopicPartition,
 };
@@ -24,8 +24,8 @@ pub(super) struct IndexedHistory<'a> {
     pub first_fault_us: Option<u64>,
     pub recovered_us: Option<u64>,
     pub last_stop_us: Option<u64>,
-    /// When the application was started again.
-    restarts_us: Vec<u64>,
+    /// The instance and the start time of each process of the application, in that time's order.
+    processes: Vec<(usize, u64)>,
     /// Whether the history marks starts and the recovery. Those of other programs may not.
     pub has_starts: bool,
 }
@@ -41,8 +41,8 @@ pub(super) struct Attempt<'a> {
     /// Its time is that at which the outcome became known.
     pub entry: &'a TimedEvent,
     pub batch: &'a ProducedBatch,
-    /// How often the application had been restarted when it sent the batch.
-    pub restarts: usize,
+    /// The process of the application that sent the batch.
+    pub process: usize,
     /// Equal for the batches of one transaction.
     pub transaction: Option<usize>,
     /// Whether the coordinator acknowledged the commit of its transaction.
@@ -79,10 +79,14 @@ impl Transactions {
 
 impl<'a> IndexedHistory<'a> {
     pub(super) fn of(history: &'a History) -> Self {
-        let times = |event: Event| {
-            Vec::from_iter(history.entries.iter().filter(|it| it.event == event).map(|it| it.at_us))
-        };
-        let (starts, stops) = (times(Event::Start), times(Event::Stop));
+        let (mut starts, mut stops) = (Vec::new(), Vec::new());
+        for entry in &history.entries {
+            match entry.event {
+                Event::Start { instance } => starts.push((instance, entry.at_us)),
+                Event::Stop { .. } => stops.push(entry.at_us),
+                _ => {}
+            }
+        }
         let mut index = Self {
             expected: &history.expectations,
             entries: &history.entries,
@@ -93,13 +97,21 @@ impl<'a> IndexedHistory<'a> {
             stopped: Vec::new(),
             incomplete: Vec::new(),
             first_fault_us: None,
-            recovered_us: times(Event::Recovered).pop(),
+            recovered_us: history
+                .entries
+                .iter()
+                .rfind(|it| it.event == Event::Recovered)
+                .map(|it| it.at_us),
             last_stop_us: stops.last().copied(),
-            restarts_us: match starts.split_first() {
-                Some((_, later)) => later.to_vec(),
-                None => stops[..stops.len().saturating_sub(1)].to_vec(),
-            },
             has_starts: !starts.is_empty(),
+            processes: match starts.split_first() {
+                Some((first, later)) => [&[(first.0, 0)], later].concat(),
+                None => [0]
+                    .iter()
+                    .chain(&stops[..stops.len().saturating_sub(1)])
+                    .map(|it| (0, *it))
+                    .collect(),
+            },
         };
         let mut transactions = Transactions::default();
         history.entries.iter().for_each(|entry| index.add(entry, &mut transactions));
@@ -129,7 +141,7 @@ impl<'a> IndexedHistory<'a> {
                 let attempt = Attempt {
                     entry,
                     batch,
-                    restarts: self.restarts_at(batch.sent_us),
+                    process: self.process_of(entry, batch.sent_us),
                     transaction: batch.producer.map(|it| transactions.number_of((it.0, it.1))),
                     is_committed: false,
                     has_request_failed: false,
@@ -175,13 +187,36 @@ impl<'a> IndexedHistory<'a> {
         copies
     }
 
-    pub(super) fn restarts_at(&self, at_us: u64) -> usize {
-        self.restarts_us.partition_point(|it| *it <= at_us)
+    /// The process that was running at `at_us` on the instance behind an event.
+    pub(super) fn process_of(&self, entry: &TimedEvent, at_us: u64) -> usize {
+        let instance = self.clients.instance(&entry.event);
+        let started = &self.processes[..self.processes.partition_point(|it| it.1 <= at_us)];
+        started.iter().rposition(|it| it.0 == instance).unwrap_or(0)
     }
 
-    /// When the process that was running at `at_us` was started. 0 for the first one.
-    pub(super) fn started_us(&self, at_us: u64) -> u64 {
-        self.restarts_at(at_us).checked_sub(1).map_or(0, |it| self.restarts_us[it])
+    /// 0 for the first process.
+    pub(super) fn started_us(&self, process: usize) -> u64 {
+        self.processes[process].1
+    }
+
+    pub(super) fn has_successor(&self, process: usize) -> bool {
+        self.processes[process + 1..].iter().any(|it| it.0 == self.processes[process].0)
+    }
+
+    pub(super) fn has_restarts(&self) -> bool {
+        self.processes.len() > 1
+    }
+
+    /// When the lab stopped the application for good.
+    pub(super) fn end_us(&self) -> u64 {
+        self.last_stop_us.or(self.entries.last().map(|it| it.at_us)).unwrap_or(0)
+    }
+
+    /// Whether the application keeps reading a topic, and does not only look at it.
+    pub(super) fn is_followed(&self, topic: &str) -> bool {
+        self.activities.is_owed(&Activity::Reading(topic.to_owned()))
+            || self.activities.groups_of(topic).next().is_some()
+            || !self.has_starts && self.expected.input.is_none()
     }
 
     /// Whether the time between two moments lies before the first fault or after the recovery.

@@ -1,33 +1,42 @@
-//! Checks an application's history (its recorded Kafka traffic) for anomalies, such as lost or
-//! duplicated records. An anomaly is attributed to a cause only if the history has evidence for
-//! that cause.
+//! Judges an application's history (its recorded Kafka traffic).
 //!
-//! Three rules cover them. Every record that was sent is stored once (`retries`, `writes`). A
-//! consumer gets every record from its position on (`reads`, `queues`, `pipeline`). Every recurring activity
-//! resumes after the faults (`crate::activity`).
+//! The crate `history` has the rules for records. This module translates the traffic for it, and
+//! explains each anomaly with the requests behind it, and with a cause only if they show one.
+//!
+//! | Rule | Translation |
+//! |---|---|
+//! | Every record that was sent is stored once | `retries`, `writes` |
+//! | A consumer gets every record from its position on | `reads`, `queues` |
+//! | Every input has the outputs that it has without faults | `trace`, `outputs` |
+//!
+//! Besides, `waits` applies the limits, and `crate::activity` says what must resume after the faults.
 
 mod findings;
 mod index;
-mod pipeline;
+mod outputs;
 mod queues;
 mod reads;
 mod retries;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod trace;
+mod translation;
 mod verdict;
 mod waits;
 mod writes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use self::findings::Findings;
 use self::index::{IndexedHistory, PartitionEvents};
+use self::outputs::OutputChecker;
+use self::reads::Consumption;
 use crate::activity::{Activity, Stopped};
 use crate::event::{Event, FindingKind, History};
 
 pub use topics::{ReadSummary, TopicSummary, WriteSummary};
-pub use verdict::{ClientSideCause, Evidence, Finding, LatencyPercentiles, Verdict};
+pub use verdict::{ClientSideCause, Evidence, Finding, LatencyPercentiles, Occasion, Verdict};
 pub use waits::{RecordWait, Waits};
 
 pub fn check(history: &History) -> Verdict {
@@ -38,37 +47,51 @@ pub fn check(history: &History) -> Verdict {
 pub fn check_and_measure(history: &History) -> (Verdict, Waits) {
     let history = IndexedHistory::of(history);
     let (mut findings, mut waits) = (Findings::new(&history), Waits::default());
-    let (mut deliveries, mut unread, mut latencies) = (BTreeMap::new(), None, Vec::new());
-    for (topic, attempts) in &history.attempts {
-        if attempts.iter().all(|it| history.log(&it.batch.partition).is_some()) {
-            let writes = retries::merge(&history, topic, attempts, &mut findings);
-            writes::check(&history, topic, &writes, &mut findings);
-            latencies.extend(waits.measure_writes(&history, topic, &writes, &mut findings));
-        }
-    }
+    let (mut consumptions, mut unread, mut latencies) = (Vec::new(), None, Vec::new());
     for (partition, PartitionEvents { entries, log }) in &history.partitions {
-        if let Some(log) = log {
-            deliveries.insert(
-                *partition,
-                reads::check(&history, entries, log, &mut waits, &mut findings),
-            );
-            if !history.attempts.contains_key(&*partition.0) && log.committed().next().is_some() {
-                writes::report_bypass(&history, &partition.0, &mut findings);
-            }
-        } else if entries.iter().any(|it| {
+        let moves_records = |it: &Event| {
             matches!(
-                it.event,
+                it,
                 Event::Produce(_) | Event::Fetch { .. } | Event::Share(_) | Event::Input { .. }
             )
-        }) {
+        };
+        if let Some(log) = log {
+            let consumption = Consumption::of(&history, entries, log);
+            consumption.check(entries, &mut findings);
+            waits.measure_reads(&history, &consumption, &mut findings);
+            consumptions.push(consumption);
+        } else if entries.iter().any(|it| moves_records(&it.event)) {
             unread = Some(format!("{partition} was not read back"));
         }
     }
     let redeliveries = queues::check(&history, &mut findings);
-    // Output is missing for good only if the recording is complete and all input was read.
-    let has_finished =
-        findings.verdict.incomplete.is_empty() && unread.is_none() && history.stopped.is_empty();
-    pipeline::check_one_output_per_input(&history, &deliveries, has_finished, &mut findings);
+    let sources =
+        Vec::from_iter(consumptions.iter().filter(|it| history.is_input(&it.log.partition.0)));
+    let (mut traces, mut doubts) = (BTreeMap::new(), BTreeSet::new());
+    for topic in BTreeSet::from_iter(history.partitions.keys().map(|it| it.0.as_str())) {
+        let attempts = history.attempts.get(topic).map_or(&[][..], Vec::as_slice);
+        if attempts.iter().any(|it| history.log(&it.batch.partition).is_none()) {
+            continue;
+        }
+        let (writes, doubt) = retries::merge(&history, topic, attempts);
+        let copies = writes::check(&history, topic, &writes, &mut findings);
+        latencies.extend(waits.measure_writes(&history, topic, &writes, &mut findings));
+        let has_finished = findings.verdict.incomplete.is_empty()
+            && unread.is_none()
+            && history.stopped.is_empty();
+        let checker = OutputChecker { history: &history, topic, copies: &copies, has_finished };
+        // Tokens decide what equal contents cannot.
+        let (counts, is_judged) =
+            check_outputs(&checker, &sources, &mut findings).unwrap_or_default();
+        traces.insert(topic, (counts, is_judged));
+        if let Some((kind, doubt)) = doubt.filter(|_| !is_judged) {
+            doubts.insert(topic);
+            if ![FindingKind::Duplicated, kind].iter().any(|it| history.expected.allows(*it, topic))
+            {
+                findings.mark_incomplete(format!("{topic} may have duplicates: {doubt}"));
+            }
+        }
+    }
     history.stopped.iter().for_each(|it| report_stopped(&history, it, &mut findings));
     check_latency(&history, latencies, &mut findings);
     let mut verdict = findings.finish();
@@ -82,11 +105,50 @@ pub fn check_and_measure(history: &History) -> (Verdict, Waits) {
         verdict.incomplete.extend(unread.or(idle).or(unmeasured));
     }
     verdict.topics = topics::summarize(&history, &waits);
+    for (topic, summary) in &mut verdict.topics {
+        let Some(written) = &mut summary.written else { continue };
+        (written.outputs, written.traced) = traces.remove(&**topic).unwrap_or_default();
+        written.may_duplicate = doubts.contains(&**topic);
+    }
+    verdict.exits = history
+        .entries
+        .iter()
+        .filter(|it| matches!(it.event, Event::Stop { exited: true, .. }))
+        .count();
     for (topic, counts) in redeliveries {
         let read = verdict.topics.get_mut(topic).and_then(|it| it.read.as_mut());
         read.into_iter().for_each(|it| it.redeliveries = Some(counts.clone()));
     }
     (verdict, waits)
+}
+
+/// Returns the number of outputs of each input, and whether all of those numbers were judged.
+fn check_outputs<'a>(
+    checker: &OutputChecker<'_, '_, 'a>,
+    sources: &[&Consumption<'a>],
+    findings: &mut Findings<'_, 'a>,
+) -> Option<(Vec<i32>, bool)> {
+    let OutputChecker { history, topic, has_finished, .. } = *checker;
+    if sources.is_empty() || history.is_input(topic) {
+        return None;
+    }
+    let is_whole = history
+        .logs_of(topic)
+        .all(|it| it.start == 0 && (!it.compacted || history.is_output(topic)));
+    let Some(inputs) = is_whole.then(|| trace::trace(history, sources, topic)).flatten() else {
+        if has_finished && history.is_output(topic) {
+            findings.mark_incomplete(match is_whole {
+                true => format!(
+                    "the records in {topic} have neither the key nor the token of one input each"
+                ),
+                false => format!("{topic} has deleted records, so the output cannot be checked"),
+            });
+        }
+        return None;
+    };
+    let counts = trace::count_outputs(&inputs);
+    let is_judged = checker.check(&inputs, &counts, findings);
+    Some((counts, is_judged))
 }
 
 fn report_stopped<'a>(

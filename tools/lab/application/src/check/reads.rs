@@ -1,4 +1,5 @@
-//! Compares what the application consumed from a partition with the partition's log.
+//! Translates what the application fetched from a partition into the consumption of a group, and
+//! explains the anomalies that the checker finds in it. A record's value is its index in the log.
 //!
 //! A fetch is no promise to read the whole partition: an application may look at the last record of
 //! its output when it starts. It owes all of its input, and of any other topic only the records from
@@ -7,187 +8,157 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
+use history::OperationOutcome;
+
 use super::ClientSideCause;
 use super::findings::Findings;
 use super::index::IndexedHistory;
-use super::waits::{RecordWait, Waits};
-use crate::activity::Activity;
+use super::translation::{Translation, indexes};
 use crate::event::{Event, FindingKind, ReadBackLog, TimedEvent, TransactionState};
 
-/// Whether, when and how often the application under test received one record of the log.
+/// Whether, when and how often the application received one record of the log.
 #[derive(Clone, Copy, Default)]
-pub(super) struct RecordConsumption<'a> {
+pub(super) struct Delivery<'a> {
     pub count: u32,
-    /// The fetch or commit with which the consumer moved past the record without receiving it.
-    pub passed_by: Option<&'a TimedEvent>,
-    acknowledged: Option<&'a TimedEvent>,
-    first: Option<&'a TimedEvent>,
+    pub first: Option<&'a TimedEvent>,
+    /// The event with which its producer learned that it is stored.
+    pub acknowledged: Option<&'a TimedEvent>,
     is_uncommitted: bool,
 }
 
-/// Checks the application's reads of one partition. Returns, for each record in `log`, whether and
-/// how often the application received it.
-pub(super) fn check<'a>(
-    history: &IndexedHistory<'a>,
-    entries: &[&'a TimedEvent],
-    log: &ReadBackLog,
-    waits: &mut Waits,
-    findings: &mut Findings<'_, 'a>,
-) -> Vec<RecordConsumption<'a>> {
-    let (partition, topic) = (&log.partition, log.partition.0.as_str());
-    if entries.iter().any(|it| matches!(it.event, Event::Input { offset, .. } if offset >= log.end))
-    {
-        findings.mark_incomplete(format!("{partition} has lost some of the lab's input"));
-    }
-    let is_followed = history.activities.is_owed(&Activity::Reading(topic.to_owned()))
-        || history.activities.groups_of(topic).next().is_some()
-        || !history.has_starts && history.expected.input.is_none();
-    let (deliveries, position) = follow_consumer(history, entries, log, is_followed);
-    let lookups = HashMap::from_iter(entries.iter().filter_map(|it| match it.event {
-        Event::LatestOffset { offset, .. } => Some((offset, *it)),
-        _ => None,
-    }));
-    let mut own_waits = Vec::new();
-    for (stored, delivery) in log.records.iter().zip(&deliveries) {
-        let offset = stored.offset;
-        let until_us = match (stored.state, delivery.first, delivery.passed_by) {
-            (TransactionState::Aborted, Some(fetch), _) if delivery.is_uncommitted => {
-                findings.count(
-                    FindingKind::AbortedRead,
-                    Some(ClientSideCause::ReadUncommitted),
-                    topic,
-                    || {
-                        let example = format!(
-                            "{partition}: offset {offset} belongs to an aborted transaction"
-                        );
-                        (example, [fetch].into_iter().chain(delivery.acknowledged).collect())
-                    },
-                );
-                None
-            }
-            (TransactionState::Committed, Some(fetch), _) => {
-                findings.verdict.consumed += 1;
-                // A look at an old record is no wait for it.
-                is_followed.then_some(fetch.at_us)
-            }
-            (TransactionState::Committed, None, Some(passed_by)) => {
-                report_skipped(&lookups, log, offset, passed_by, findings);
-                None
-            }
-            (TransactionState::Committed, None, None) => history
-                .last_stop_us
-                .filter(|_| is_followed && position.is_some_and(|it| it <= offset)),
-            _ => None,
-        };
-        let (Some(acknowledged), Some(to_us)) = (delivery.acknowledged, until_us) else { continue };
-        // A share group's delivery gap includes the time in which the leader took no records.
-        let from_us = match (&acknowledged.event, delivery.first.map(|it| &it.event)) {
-            (Event::Input { sent_us: Some(sent_us), .. }, Some(Event::Share(_))) => *sent_us,
-            _ => acknowledged.at_us,
-        };
-        let from_us = from_us.min(to_us);
-        own_waits.push(RecordWait { partition: partition.1, from_us, to_us });
-        let Some(wait_us) = history.duration_after_first_fault_us(from_us, to_us) else { continue };
-        let wait_ms = wait_us as f64 / 1000.0;
-        findings.verdict.read_gap_ms =
-            Some(wait_ms.max(findings.verdict.read_gap_ms.unwrap_or(0.0)));
-        if let Some(limit) = history.expected.read_gap_ms.filter(|it| wait_ms > f64::from(*it)) {
-            findings.count(FindingKind::SlowRead, None, topic, || {
-                let example = format!("{partition}: offset {offset} waited {wait_ms:.0} ms, and the limit is {limit} ms");
-                (example, delivery.first.into_iter().chain([acknowledged]).collect())
-            });
-        }
-    }
-    if !own_waits.is_empty() {
-        waits.reads.entry(topic.to_owned()).or_default().extend(own_waits);
-    }
-    deliveries
+/// How the application has read one partition.
+pub(super) struct Consumption<'a> {
+    pub log: &'a ReadBackLog,
+    /// One for each record of the log.
+    pub deliveries: Vec<Delivery<'a>>,
+    /// Whether the application keeps reading the topic. Only then does a position outlast a process.
+    pub is_followed: bool,
+    /// The highest position that it has reached.
+    pub position: Option<i64>,
+    /// The offsets over which a fetch or a commit has moved the position.
+    jumps: Vec<(Range<i64>, &'a TimedEvent)>,
 }
 
-/// Also returns the consumer's last position. Only that of a followed topic outlasts a restart.
-fn follow_consumer<'a>(
-    history: &IndexedHistory<'a>,
-    entries: &[&'a TimedEvent],
-    log: &ReadBackLog,
-    is_followed: bool,
-) -> (Vec<RecordConsumption<'a>>, Option<i64>) {
-    let mut deliveries = vec![RecordConsumption::default(); log.records.len()];
-    let (mut position, mut restarts) = (history.is_input(&log.partition.0).then_some(log.start), 0);
-    for &entry in entries {
-        if std::mem::replace(&mut restarts, history.restarts_at(entry.at_us)) != restarts
-            && !is_followed
-        {
-            position = None;
-        }
-        let mut acknowledge = |offset: i64, count: usize| {
-            let range = record_index_range(log, offset, offset.saturating_add(count as i64));
-            deliveries[range].iter_mut().for_each(|it| it.acknowledged = Some(entry));
-        };
-        let (from, to) = match &entry.event {
-            Event::Input { offset, .. } => {
-                acknowledge(*offset, 1);
-                continue;
+impl<'a> Consumption<'a> {
+    pub(super) fn of(
+        history: &IndexedHistory<'a>,
+        entries: &[&'a TimedEvent],
+        log: &'a ReadBackLog,
+    ) -> Self {
+        let topic = &log.partition.0;
+        let is_followed = history.is_followed(topic);
+        let mut deliveries = vec![Delivery::default(); log.records.len()];
+        let (mut positions, mut jumps) = (HashMap::new(), Vec::new());
+        positions.extend(history.is_input(topic).then_some((0, log.start)));
+        for &entry in entries {
+            let (acknowledged, received, is_uncommitted) = match &entry.event {
+                Event::Input { offset, .. } => (Some((*offset, 1)), Vec::new(), false),
+                Event::Produce(it) => (it.offset.zip(Some(it.records.len())), Vec::new(), false),
+                Event::Commit { offset: at @ 0.., .. } => (None, vec![(*at, *at)], false),
+                Event::Fetch { from, to, read_committed, .. } => {
+                    (None, vec![(*from, *to)], !read_committed)
+                }
+                Event::Share(it) => {
+                    (None, it.delivered.iter().map(|it| (it.0, it.1)).collect(), false)
+                }
+                _ => continue,
+            };
+            if let Some((offset, count)) = acknowledged {
+                let range = index_range(log, offset, offset.saturating_add(count as i64));
+                deliveries[range].iter_mut().for_each(|it| it.acknowledged = Some(entry));
             }
-            Event::Produce(batch) => {
-                batch.offset.into_iter().for_each(|it| acknowledge(it, batch.records.len()));
-                continue;
-            }
-            Event::Commit { offset, .. } if *offset >= 0 => (*offset, *offset),
-            Event::Fetch { from, to, read_committed, .. } => {
-                for delivery in &mut deliveries[record_index_range(log, *from, *to)] {
+            for (from, to) in received {
+                for delivery in &mut deliveries[index_range(log, from, to)] {
                     delivery.count += 1;
                     delivery.first.get_or_insert(entry);
-                    delivery.is_uncommitted |= !read_committed;
+                    delivery.is_uncommitted |= is_uncommitted;
                 }
-                (*from, *to)
-            }
-            Event::Share(it) if let Some(end) = it.delivered_to() => {
-                for (from, to, _) in &it.delivered {
-                    for delivery in &mut deliveries[record_index_range(log, *from, *to)] {
-                        delivery.count += 1;
-                        delivery.first.get_or_insert(entry);
-                    }
+                let reader = if is_followed { 0 } else { history.process_of(entry, entry.at_us) };
+                let position = positions.entry(reader).or_insert(from);
+                // The checker of queues judges what a share group has passed.
+                if *position < from && !matches!(entry.event, Event::Share(_)) {
+                    jumps.push((*position..from, entry));
                 }
-                (end, end)
+                *position = to.max(*position);
             }
-            _ => continue,
-        };
-        let passed = record_index_range(log, position.unwrap_or(from), from);
-        deliveries[passed].iter_mut().for_each(|it| it.passed_by = it.passed_by.or(Some(entry)));
-        position = position.max(Some(to));
+        }
+        Self { log, deliveries, is_followed, position: positions.into_values().max(), jumps }
     }
-    deliveries.iter_mut().filter(|it| it.count > 0).for_each(|it| it.passed_by = None);
-    (deliveries, position)
-}
 
-/// `lookups` has the requests for the end of the partition, by the offset that they returned.
-fn report_skipped<'a>(
-    lookups: &HashMap<i64, &'a TimedEvent>,
-    log: &ReadBackLog,
-    offset: i64,
-    passed_by: &'a TimedEvent,
-    findings: &mut Findings<'_, 'a>,
-) {
-    // The checker of queues judges what a share group has passed.
-    let (Event::Fetch { from: next, .. } | Event::Commit { offset: next, .. }) = passed_by.event
-    else {
-        return;
-    };
-    let lookup = lookups.get(&next).copied();
-    findings.count(
-        FindingKind::Skipped,
-        lookup.map(|_| ClientSideCause::ResetToLatest),
-        &log.partition.0,
-        || {
-            let example =
-                format!("{}: offsets {offset} to {} were never fetched", log.partition, next - 1);
-            (example, [passed_by].into_iter().chain(lookup).collect())
-        },
-    );
+    /// The committed records, with their values.
+    pub(super) fn stored(&self) -> Vec<(i64, u64)> {
+        let records = (0..).zip(&self.log.records);
+        records
+            .filter(|it| it.1.state == TransactionState::Committed)
+            .map(|(index, it)| (it.offset, index))
+            .collect()
+    }
+
+    pub(super) fn check(&self, entries: &[&'a TimedEvent], findings: &mut Findings<'_, 'a>) {
+        let (log, partition) = (self.log, &self.log.partition);
+        if entries
+            .iter()
+            .any(|it| matches!(it.event, Event::Input { offset, .. } if offset >= log.end))
+        {
+            findings.mark_incomplete(format!("{partition} has lost some of the lab's input"));
+        }
+        let (mut translation, mut fetched, mut aborted) =
+            (Translation::new(), Vec::new(), Vec::new());
+        for (value, (record, delivery)) in (0..).zip(log.records.iter().zip(&self.deliveries)) {
+            if record.state == TransactionState::Aborted && delivery.is_uncommitted {
+                translation.send(0, OperationOutcome::Fail, value);
+                aborted.push((record.offset, value));
+            }
+            fetched.extend((delivery.count > 0).then_some(value));
+            findings.verdict.consumed +=
+                u64::from(delivery.count > 0 && record.state == TransactionState::Committed);
+        }
+        translation.poll(aborted);
+        translation.consumed(0..0, fetched);
+        self.jumps.iter().for_each(|it| translation.consumed(it.0.clone(), Vec::new()));
+        let verdict = translation.check(self.stored());
+
+        for index in indexes(&verdict.aborted_read) {
+            let (offset, delivery) = (log.records[index].offset, self.deliveries[index]);
+            findings.count(
+                FindingKind::AbortedRead,
+                Some(ClientSideCause::ReadUncommitted),
+                &partition.0,
+                || {
+                    let example =
+                        format!("{partition}: offset {offset} belongs to an aborted transaction");
+                    (example, delivery.first.into_iter().chain(delivery.acknowledged).collect())
+                },
+            );
+        }
+        let lookups: HashMap<_, _> =
+            HashMap::from_iter(entries.iter().filter_map(|it| match it.event {
+                Event::LatestOffset { offset, .. } => Some((offset, *it)),
+                _ => None,
+            }));
+        for offset in indexes(&verdict.unprocessed).map(|it| log.records[it].offset) {
+            let Some((passed, jump)) = self.jumps.iter().find(|it| it.0.contains(&offset)) else {
+                continue;
+            };
+            let lookup = lookups.get(&passed.end).copied();
+            findings.count(
+                FindingKind::Skipped,
+                lookup.map(|_| ClientSideCause::ResetToLatest),
+                &partition.0,
+                || {
+                    let example = format!(
+                        "{partition}: offsets {offset} to {} were never fetched",
+                        passed.end - 1
+                    );
+                    (example, [*jump].into_iter().chain(lookup).collect())
+                },
+            );
+        }
+    }
 }
 
 /// The index range in `log.records` of the offsets `from..to`.
-fn record_index_range(log: &ReadBackLog, from: i64, to: i64) -> Range<usize> {
+fn index_range(log: &ReadBackLog, from: i64, to: i64) -> Range<usize> {
     let index = |offset| log.records.partition_point(|it| it.offset < offset);
     index(from)..index(to.max(from))
 }

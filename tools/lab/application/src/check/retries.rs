@@ -7,7 +7,6 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::findings::Findings;
 use super::index::{Attempt, IndexedHistory};
 use crate::event::{Digest, FindingKind, TransactionState};
 
@@ -40,40 +39,31 @@ enum Repetition {
     AlsoWithoutFaults,
 }
 
+/// Also returns why the topic may have duplicates that its contents do not show, and of which kind.
 pub(super) fn merge<'h, 'a>(
     history: &IndexedHistory<'a>,
     topic: &str,
     attempts: &'h [Attempt<'a>],
-    findings: &mut Findings<'_, 'a>,
-) -> Vec<IntendedWrite<'h, 'a>> {
+) -> (Vec<IntendedWrite<'h, 'a>>, Option<(FindingKind, &'static str)>) {
     let (mut writes, repetition) = merge_attempts(history, attempts, Repetition::Never);
     if repetition != Repetition::Never {
         writes = merge_attempts(history, attempts, repetition).0;
         mark_doubts(history, &mut writes);
     }
     let doubt = if writes.iter().any(|it| it.is_in_doubt) {
-        Some(
-            "the application sends equal records, so a retry looks like a new record; make them \
-             distinct, or enable idempotence",
-        )
+        let why = "the application sends equal records, so a retry looks like a new record; make \
+                   them distinct, or enable idempotence";
+        Some((FindingKind::Duplicated, why))
     } else if repetition == Repetition::OnlyAfterFaults {
-        Some("the application sent acknowledged records again after a fault, and may have meant to")
-    } else if repeats_after_restart(history, topic, &writes) {
-        Some(
-            "the application sent stored records again after its restart, and may have meant to; \
-             name its output in application.output, or allow duplicates",
-        )
+        let why =
+            "the application sent acknowledged records again after a fault, and may have meant to";
+        Some((FindingKind::Duplicated, why))
     } else {
-        None
+        let why = "the application sent stored records again after its restart, and may have meant \
+                   to; name its output in application.output, or allow duplicates";
+        repeats_after_restart(history, topic, &writes).then_some((FindingKind::Reprocessed, why))
     };
-    // The keys of the output decide what its content cannot.
-    if !history.is_output(topic)
-        && !history.expected.allows(FindingKind::Duplicated, topic)
-        && let Some(doubt) = doubt
-    {
-        findings.mark_incomplete(format!("{topic} may have duplicates: {doubt}"));
-    }
-    writes
+    (writes, doubt)
 }
 
 /// Matches by content only if `known` is [`Repetition::Never`]. Also returns the repetition seen.
@@ -101,7 +91,7 @@ fn merge_attempts<'h, 'a>(
             });
             let mut retried: Option<usize> = sequence.and_then(|it| by_sequence.remove(&it));
             if retried.is_none()
-                && let Some(&index) = by_content.get(&(attempt.restarts, digest))
+                && let Some(&index) = by_content.get(&(attempt.process, digest))
             {
                 let earlier: &IntendedWrite<'_, '_> = &writes[index];
                 if may_be_retried(earlier.last, attempt) {
@@ -131,7 +121,7 @@ fn merge_attempts<'h, 'a>(
                 }
                 None => by_sequence.extend(sequence.map(|it| (it, index))),
             }
-            by_content.insert((attempt.restarts, digest), index);
+            by_content.insert((attempt.process, digest), index);
         }
     }
     (writes, seen)
@@ -140,7 +130,7 @@ fn merge_attempts<'h, 'a>(
 /// Whether the application had reason to send the records of `earlier` again when it sent `later`.
 fn may_be_retried(earlier: &Attempt<'_>, later: &Attempt<'_>) -> bool {
     let (batch, sent_us) = (earlier.batch, later.batch.sent_us);
-    if batch.acks == 0 || earlier.restarts != later.restarts || std::ptr::eq(earlier, later) {
+    if batch.acks == 0 || earlier.process != later.process || std::ptr::eq(earlier, later) {
         return false;
     }
     let is_in_flight = sent_us <= earlier.entry.at_us;
@@ -154,14 +144,14 @@ fn may_be_retried(earlier: &Attempt<'_>, later: &Attempt<'_>) -> bool {
 
 fn mark_doubts(history: &IndexedHistory<'_>, writes: &mut [IntendedWrite<'_, '_>]) {
     let latest: HashMap<_, _> =
-        writes.iter().map(|it| ((it.first.restarts, it.digest), it.first)).collect();
+        writes.iter().map(|it| ((it.first.process, it.digest), it.first)).collect();
     for write in writes {
         let stored = write
             .acknowledged
             .and_then(|(it, offset)| history.log(&it.batch.partition)?.record_at(offset));
         // A record of an aborted transaction cannot become a duplicate.
         let is_aborted = stored.is_some_and(|it| it.state == TransactionState::Aborted);
-        let later = latest[&(write.first.restarts, write.digest)];
+        let later = latest[&(write.first.process, write.digest)];
         write.is_in_doubt = !is_aborted
             && later.batch.sent_us >= write.last.batch.sent_us
             && may_be_retried(write.last, later);
@@ -175,19 +165,17 @@ fn repeats_after_restart(
     topic: &str,
     writes: &[IntendedWrite<'_, '_>],
 ) -> bool {
-    let Some(first) = writes.first().filter(|_| writes.iter().any(|it| it.first.restarts > 0))
+    let Some(first) = writes.first().filter(|_| writes.iter().any(|it| it.first.process > 0))
     else {
         return false;
     };
-    if history.logs_of(topic).any(|it| it.compacted)
-        || history.expected.allows(FindingKind::Reprocessed, topic)
-    {
+    if history.logs_of(topic).any(|it| it.compacted) {
         return false;
     }
     let copies = history.committed_copies(topic);
     let (mut senders, mut repeated) = (HashMap::new(), HashSet::new());
     for write in writes.iter().filter(|it| copies.get(&it.digest) > Some(&1)) {
-        if *senders.entry(write.digest).or_insert(write.first.restarts) != write.first.restarts {
+        if *senders.entry(write.digest).or_insert(write.first.process) != write.first.process {
             repeated.insert(write.digest);
         }
     }

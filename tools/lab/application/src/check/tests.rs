@@ -1,6 +1,7 @@
 //! Tests of the application checker: each simulated client bug must be reported as exactly the
 //! expected anomaly and cause.
 
+mod outputs;
 mod queues;
 
 use history::VerdictKind;
@@ -15,6 +16,8 @@ use crate::event::{
 };
 
 const SECOND: u64 = 1_000_000;
+const START: Event = Event::Start { instance: 0 };
+const STOP: Event = Event::Stop { instance: 0, exited: false };
 
 fn partition(topic: &str) -> TopicPartition {
     TopicPartition(topic.into(), 0)
@@ -255,11 +258,13 @@ fn a_retry_stored_after_a_later_record_counts_as_reordered() {
 }
 
 #[test]
-fn a_wait_is_blamed_on_the_timeout_only_if_another_broker_was_the_leader() {
-    for (broker, cause) in [(2, Some(LongRequestTimeout)), (0, None)] {
+fn a_wait_is_blamed_on_the_timeout_only_if_another_leader_was_reachable() {
+    for (broker, unreachable, cause) in
+        [(2, false, Some(LongRequestTimeout)), (0, false, None), (2, true, None)]
+    {
         HistoryBuilder::new()
             .expecting(|it| it.write_gap_ms = Some(2000))
-            .then(Event::Leader { partition: partition("out"), broker, epoch: None })
+            .then(Event::Leader { partition: partition("out"), broker, epoch: None, unreachable })
             .send_with(&[1], None, |it| it.sent_us = SECOND)
             .send(&[1], Some(0))
             .final_log("out", &[1])
@@ -308,7 +313,7 @@ fn committed_input_without_output_counts_as_unprocessed() {
     };
     run(&[1, 2, 3]).assert_passes();
     run(&[1, 3]).assert_finding(Unprocessed, 1, Some(CommitBeforeProcessing));
-    run(&[7, 8, 9]).assert_finding(Unprocessed, 3, None);
+    run(&[7, 8, 9]).assert_unknown("neither the key nor the token");
     let flushed = pipeline_history().fetch("in", 0, 3).send(&[1, 3], Some(0)).commit(3, false);
     flushed.final_log("out", &[1, 3]).assert_finding(Unprocessed, 1, None);
     let sent = pipeline_history().fetch("in", 0, 3).send(&[1, 2, 3], Some(0));
@@ -360,7 +365,7 @@ fn missing_evidence_is_never_a_pass() {
 
 #[test]
 fn a_record_that_is_never_fetched_waits_until_the_application_stops() {
-    let run = HistoryBuilder::new().send(&[1, 2], Some(0)).fetch("out", 0, 1).then(Event::Stop);
+    let run = HistoryBuilder::new().send(&[1, 2], Some(0)).fetch("out", 0, 1).then(STOP);
     run.final_log("out", &[1, 2])
         .expecting(|it| it.read_gap_ms = Some(1500))
         .assert_finding(SlowRead, 1, None);
@@ -409,8 +414,8 @@ fn acknowledged_content_that_is_repeated_only_after_a_fault_never_passes() {
     let run = HistoryBuilder::new().send(&[1], Some(0)).send(&[1], Some(1));
     run.final_log("out", &[1, 1]).assert_unknown("sent acknowledged records again");
     let run = |again: &[Digest], stored: &[Digest]| {
-        let run = HistoryBuilder::new().then(Event::Start).send(&[1, 2], Some(0)).then(Event::Stop);
-        run.then(Event::Start).send(again, Some(2)).final_log("out", stored)
+        let run = HistoryBuilder::new().then(START).send(&[1, 2], Some(0)).then(STOP);
+        run.then(START).send(again, Some(2)).final_log("out", stored)
     };
     run(&[2], &[1, 2, 2]).assert_unknown("after its restart");
     run(&[1, 2], &[1, 2, 1, 2]).assert_unknown("after its restart");
@@ -447,21 +452,18 @@ fn a_transaction_that_is_repeated_after_a_lost_commit_response_is_a_duplicate() 
 
 #[test]
 fn a_failed_record_that_is_neither_stored_nor_sent_again_is_abandoned() {
-    let rejected = || {
-        HistoryBuilder::new()
-            .then(Event::Start)
-            .send_with(&[1], None, |it| it.error_code = Some(19))
-    };
+    let rejected =
+        || HistoryBuilder::new().then(START).send_with(&[1], None, |it| it.error_code = Some(19));
     let finish = |run: HistoryBuilder, stored: &[Digest]| {
         let run = run.then(Event::Recovered).send(&[2], Some(stored.len() as i64 - 1));
-        run.then(Event::Stop).final_log("out", stored)
+        run.then(STOP).final_log("out", stored)
     };
     finish(rejected(), &[2]).assert_finding(Abandoned, 1, Some(NoRetry));
     assert!(finish(rejected(), &[2]).verdict().reasons()[0].contains("NOT_ENOUGH_REPLICAS"));
     finish(rejected(), &[1, 2]).assert_passes();
-    finish(rejected().then(Event::Stop).then(Event::Start), &[2]).assert_passes();
+    finish(rejected().then(STOP).then(START), &[2]).assert_passes();
     let moved_on = rejected().send(&[3], Some(0)).send(&[4], Some(1)).send(&[5], Some(2));
-    finish(moved_on.then(Event::Stop).then(Event::Start), &[3, 4, 5, 2]).assert_finding(
+    finish(moved_on.then(STOP).then(START), &[3, 4, 5, 2]).assert_finding(
         Abandoned,
         1,
         Some(NoRetry),
@@ -471,9 +473,9 @@ fn a_failed_record_that_is_neither_stored_nor_sent_again_is_abandoned() {
 #[test]
 fn a_look_at_the_last_record_skips_nothing() {
     let look = |run: HistoryBuilder, offset: i64| {
-        run.then(Event::Stop).then(Event::Start).fetch("out", offset, offset + 1)
+        run.then(STOP).then(START).fetch("out", offset, offset + 1)
     };
-    let run = pipeline_history().then(Event::Start).fetch("in", 0, 3).send(&[1, 2, 3], Some(0));
+    let run = pipeline_history().then(START).fetch("in", 0, 3).send(&[1, 2, 3], Some(0));
     look(look(run, 0), 2).final_log("out", &[1, 2, 3]).assert_passes();
 }
 
@@ -489,10 +491,14 @@ fn a_skip_can_be_allowed_for_one_topic() {
     run("skipped:out").assert_passes();
 }
 
+fn join(group: &str) -> Event {
+    let (group, topics) = (group.into(), vec!["out".into()]);
+    Event::Join { connection: 0, group, topics, session_timeout_ms: None }
+}
+
 /// A service that has written, read and sent a heartbeat twice, and writes again after the fault.
 fn service_history() -> HistoryBuilder {
-    let join = Event::Join { connection: 0, group: "mailer".into(), topics: vec!["out".into()] };
-    let mut run = HistoryBuilder::calm().then(Event::Start).then(join);
+    let mut run = HistoryBuilder::calm().then(START).then(join("mailer"));
     for offset in 0..2 {
         run = run
             .send(&[offset as Digest], Some(offset))
@@ -505,7 +511,7 @@ fn service_history() -> HistoryBuilder {
 #[test]
 fn a_living_producer_does_not_hide_a_dead_or_stuck_consumer() {
     let reasons = |run: HistoryBuilder| {
-        run.then(Event::Deadline).then(Event::Stop).final_log("out", &[0, 1, 2]).verdict().reasons()
+        run.then(Event::Deadline).then(STOP).final_log("out", &[0, 1, 2]).verdict().reasons()
     };
     let stopped = ["the group mailer stopped reading out at the fault"];
     assert_eq!(reasons(service_history()), stopped);
@@ -517,12 +523,10 @@ fn a_living_producer_does_not_hide_a_dead_or_stuck_consumer() {
         reasons(service_history().fetch("out", 2, 3).heartbeat("mailer").then(leave)),
         stopped
     );
-    let other_group = |run: HistoryBuilder| {
-        let join = Event::Join { connection: 0, group: "new".into(), topics: vec!["out".into()] };
-        reasons(run.then(join).fetch("out", 2, 3).heartbeat("new"))
-    };
+    let other_group =
+        |run: HistoryBuilder| reasons(run.then(join("new")).fetch("out", 2, 3).heartbeat("new"));
     assert_eq!(other_group(service_history()), stopped);
-    assert_eq!(other_group(service_history().then(Event::Stop).then(Event::Start)), [""; 0]);
+    assert_eq!(other_group(service_history().then(STOP).then(START)), [""; 0]);
 }
 
 #[test]
@@ -540,11 +544,12 @@ fn a_finding_has_the_requests_behind_it_and_the_remedy_of_their_library() {
     let connect = Event::Connect {
         connection: 0,
         client_id: "clicks".into(),
-        library: Some(Library::Sarama),
+        library: Some(Library::Librdkafka),
+        instance: 0,
     };
     let run = HistoryBuilder::new().then(connect).send(&[1], None).send(&[1], Some(1));
     let finding = run.final_log("out", &[1, 1]).verdict().findings.remove(0);
-    assert!(finding.to_string().contains("Producer.Idempotent"), "{finding}");
+    assert!(finding.to_string().contains("enable.idempotence=true"), "{finding}");
     assert_eq!(
         Vec::from_iter(finding.evidence.iter().map(|it| format!("{} {}", it.who, it.what))),
         [
@@ -552,6 +557,14 @@ fn a_finding_has_the_requests_behind_it_and_the_remedy_of_their_library() {
             "client clicks sent 1 record for out-0 to broker 0: acknowledged at offset 1"
         ]
     );
+}
+
+#[test]
+fn a_steady_producer_waits_although_no_attempt_reaches_the_proxy() {
+    let run = HistoryBuilder::calm().send(&[1], Some(0)).send(&[2], Some(1)).fault();
+    let run = run.heartbeat("g").heartbeat("g").then(Event::Recovered).send(&[3], Some(2));
+    let run = run.final_log("out", &[1, 2, 3]).expecting(|it| it.write_gap_ms = Some(3000));
+    run.assert_finding(SlowWrite, 1, None);
 }
 
 #[test]
@@ -571,8 +584,12 @@ fn a_timestamp_that_does_not_follow_the_clock_is_no_wait() {
 
 #[test]
 fn a_living_producer_does_not_hide_another_client_of_its_topic() {
-    let connect =
-        |connection, id: &str| Event::Connect { connection, client_id: id.into(), library: None };
+    let connect = |connection, id: &str| Event::Connect {
+        connection,
+        client_id: id.into(),
+        library: None,
+        instance: 0,
+    };
     let run = |is_at_fault: bool| {
         let mut run = HistoryBuilder::calm().then(connect(0, "a")).then(connect(1, "b"));
         for offset in 0..4 {

@@ -11,6 +11,7 @@ use super::waits::{RecordWait, Waits};
 use crate::Library;
 use crate::activity::Activity;
 use crate::event::Event;
+use crate::progress::SESSION_TIMEOUT_MS;
 
 /// A producer must write to a topic for at least this long before its send interval is reported.
 const PERIODIC_US: u64 = 2_000_000;
@@ -36,8 +37,24 @@ pub struct WriteSummary {
     pub recurring: bool,
     /// The longest time between two writes. `None` if all were one burst.
     pub period_ms: Option<f64>,
-    /// The longest wait of a record, or the longest unusual time without a write.
+    /// The longest wait of a record.
     pub stall_ms: f64,
+    /// Whether each input was traced to its records in the topic, and their number was checked.
+    #[serde(default)]
+    pub traced: bool,
+    /// How many records each input had, as [`Expectations`](crate::event::Expectations) lists them.
+    /// Empty without tokens.
+    #[serde(skip)]
+    pub outputs: Vec<i32>,
+    /// Whether there are equal records, which may be duplicates.
+    #[serde(default)]
+    pub may_duplicate: bool,
+}
+
+impl WriteSummary {
+    pub fn has_tokens(&self) -> bool {
+        !self.outputs.is_empty()
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -46,6 +63,9 @@ pub struct ReadSummary {
     /// The longest time until the next offset commit outside a transaction. `None` without any.
     pub commit_interval_ms: Option<f64>,
     pub commits_in_transaction: bool,
+    /// The longest session timeout of the members that subscribe to the topic. `None` without any.
+    #[serde(default)]
+    pub session_timeout_ms: Option<u32>,
     /// Whether the reads were going on at the first fault, and so had to resume.
     pub recurring: bool,
     /// The longest time from the acknowledgement of a record until it was fetched.
@@ -86,11 +106,10 @@ pub(super) fn summarize(
     summaries.collect()
 }
 
-fn longest_wait_us(history: &IndexedHistory<'_>, waits: impl Iterator<Item = (u64, u64)>) -> u64 {
-    waits
-        .filter_map(|(from_us, to_us)| history.duration_after_first_fault_us(from_us, to_us))
-        .max()
-        .unwrap_or(0)
+fn longest_wait_ms(history: &IndexedHistory<'_>, waits: &[RecordWait]) -> f64 {
+    let waits =
+        waits.iter().filter_map(|it| history.duration_after_first_fault_us(it.from_us, it.to_us));
+    waits.max().unwrap_or(0) as f64 / 1000.0
 }
 
 fn summarize_writes(
@@ -109,18 +128,14 @@ fn summarize_writes(
     // Writes that began just before the fault recur too, if they went on long after it.
     let outlasts_fault =
         times.last().zip(history.first_fault_us).is_some_and(|(last, fault)| *last > fault);
-    times.retain(|_| recurring);
-    let silences = times.windows(2).map(|it| (it[0].max(history.started_us(it[1])), it[1]));
-    let usual_us = history.activities.rhythm(&activity).map_or(0, |it| it.longest_gap_us);
-    let silence_us = longest_wait_us(history, silences).saturating_sub(usual_us);
-    let wait_us = longest_wait_us(history, waits.iter().map(|it| (it.from_us, it.to_us)));
     Some(WriteSummary {
         acks: batches.clone().map(|it| it.acks).filter(|it| *it >= 0).min().unwrap_or(-1),
         idempotent: batches.clone().all(|it| it.producer.is_some()),
         transactional: batches.clone().all(|it| it.transactional),
         recurring: recurring || period_us.is_some() && outlasts_fault,
         period_ms: period_us.map(|it| it as f64 / 1000.0),
-        stall_ms: wait_us.max(silence_us) as f64 / 1000.0,
+        stall_ms: longest_wait_ms(history, waits),
+        ..WriteSummary::default()
     })
 }
 
@@ -136,6 +151,12 @@ fn summarize_reads(
     };
     let mut times = Vec::from_iter(commits(false).map(|it| it.at_us).chain([first_us]));
     times.sort_unstable();
+    let sessions = history.entries.iter().filter_map(|it| match &it.event {
+        Event::Join { topics, session_timeout_ms, .. } if topics.iter().any(|it| it == topic) => {
+            Some(session_timeout_ms.unwrap_or(SESSION_TIMEOUT_MS))
+        }
+        _ => None,
+    });
     Some(ReadSummary {
         groups: history.activities.groups_of(topic).cloned().collect(),
         commit_interval_ms: times
@@ -145,8 +166,8 @@ fn summarize_reads(
             .map(|it| it as f64 / 1000.0),
         commits_in_transaction: commits(true).next().is_some(),
         recurring: history.activities.is_owed(&Activity::Reading(topic.to_owned())),
-        stall_ms: longest_wait_us(history, waits.iter().map(|it| (it.from_us, it.to_us))) as f64
-            / 1000.0,
+        stall_ms: longest_wait_ms(history, waits),
+        session_timeout_ms: sessions.max(),
         redeliveries: None,
     })
 }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use util::words::plain_count_with_noun;
 
 use super::TopicSummary;
+use crate::Library;
 use crate::event::FindingKind;
-use crate::library::{Library, remedies};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Verdict {
@@ -30,6 +30,9 @@ pub struct Verdict {
     /// How the application used each topic.
     #[serde(default)]
     pub topics: BTreeMap<String, TopicSummary>,
+    /// How often an instance has exited by itself, and was restarted.
+    #[serde(default)]
+    pub exits: usize,
 }
 
 /// A group of anomalies that have the same kind, such as duplicates, cause and topic.
@@ -48,12 +51,24 @@ pub struct Finding {
     /// Whether it concerns the application's reads of the topic, and not its writes.
     #[serde(default)]
     pub is_read: bool,
-    /// What to do about the cause, in the terms of the application's client library.
+    /// Set if it has happened before or after the faults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub occasion: Option<Occasion>,
+    /// What to do about the cause.
     #[serde(default)]
     pub remedy: Option<String>,
     /// The requests behind the example.
     #[serde(default)]
     pub evidence: Vec<Evidence>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Occasion {
+    /// While the instances started.
+    Start,
+    /// When the lab stopped them with SIGTERM.
+    End,
 }
 
 /// A request of the application or an action of the lab. Times are relative to the first fault.
@@ -139,10 +154,8 @@ impl fmt::Display for Finding {
         {
             write!(f, " ({})", self.example)?;
         }
-        match (self.cause, &self.remedy) {
-            (Some(cause), Some(remedy)) => write!(f, ": {}; {remedy}", cause.description()),
-            _ => Ok(()),
-        }
+        self.cause.map_or(Ok(()), |it| write!(f, ": {}", it.description()))?;
+        self.remedy.as_ref().map_or(Ok(()), |it| write!(f, "; {it}"))
     }
 }
 
@@ -168,24 +181,40 @@ impl ClientSideCause {
         }
     }
 
+    /// States what the requests must look like. The wire does not show a client's settings, so one
+    /// is named only where a test applies it to a failing application, which then passes.
     pub(super) fn remedy(self, library: Option<Library>) -> String {
-        let to = remedies(library);
-        match self {
-            Self::NoIdempotence => to.idempotence.into(),
-            Self::WeakAcks => to.acks.into(),
-            Self::CommitBeforeProcessing => to.commit_after_processing.into(),
-            Self::ResetToLatest => to.earliest.into(),
-            Self::LongRequestTimeout => to.request_timeout.into(),
-            Self::OffsetsOutsideTransaction => to.offsets_in_transaction.into(),
-            Self::NoTransaction => {
-                format!("{}, or add \"reprocessed\" to application.allow", to.transactions)
+        let (rule, setting) = match self {
+            Self::NoIdempotence => {
+                ("retry only with an idempotent producer", Some("enable.idempotence=true"))
             }
-            Self::ReadUncommitted => to.read_committed.into(),
-            Self::NoRetry => format!(
-                "{}, or add \"abandoned\" to application.allow if the application reports the error",
-                to.retries
+            Self::WeakAcks => (
+                "wait until all in-sync replicas have a record",
+                Some("acks=all and enable.idempotence=true"),
             ),
-            Self::NewSequence => format!("leave retries to the library, and {}", to.retries),
+            Self::ResetToLatest => (
+                "without a committed offset, start at the beginning",
+                Some("auto.offset.reset=earliest"),
+            ),
+            Self::LongRequestTimeout => {
+                ("give up on a request sooner, and retry it", Some("socket.timeout.ms=2000"))
+            }
+            Self::CommitBeforeProcessing => {
+                ("commit an offset only after its output is acknowledged", None)
+            }
+            Self::OffsetsOutsideTransaction | Self::NoTransaction => (
+                "begin a transaction, send the output and then the offsets in it, and commit it",
+                None,
+            ),
+            Self::ReadUncommitted => ("fetch only the records of committed transactions", None),
+            Self::NoRetry => ("send a record again until it is acknowledged", None),
+            Self::NewSequence => {
+                ("leave retries to the library, and do not let records expire in it", None)
+            }
+        };
+        match setting.filter(|_| library == Some(Library::Librdkafka)) {
+            Some(setting) => format!("{rule}: set {setting}"),
+            None => rule.into(),
         }
     }
 }

@@ -1,13 +1,15 @@
-//! Measures how long records waited to be acknowledged or fetched, and reports the slow writes.
+//! Measures how long records waited to be acknowledged or fetched, and reports the slow ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use super::ClientSideCause;
 use super::findings::Findings;
 use super::index::{Attempt, IndexedHistory};
+use super::reads::Consumption;
 use super::retries::IntendedWrite;
 use super::writes::example_of;
-use crate::event::{FindingKind, TimedEvent};
+use crate::activity::Activity;
+use crate::event::{Event, FindingKind, TimedEvent, TransactionState};
 
 /// How long a Produce request must wait on a former leader before a write stall is attributed to
 /// the producer's request timeout.
@@ -26,7 +28,7 @@ pub struct RecordWait {
 /// The waits of each topic's records.
 #[derive(Debug, Default)]
 pub struct Waits {
-    /// From a record's creation to its acknowledgement.
+    /// From the first attempt that the client could have made to the record's acknowledgement.
     pub writes: BTreeMap<String, Vec<RecordWait>>,
     /// From a record's acknowledgement until the application fetched it.
     pub reads: BTreeMap<String, Vec<RecordWait>>,
@@ -41,6 +43,9 @@ impl Waits {
         writes: &[IntendedWrite<'_, 'a>],
         findings: &mut Findings<'_, 'a>,
     ) -> Vec<u64> {
+        if writes.is_empty() {
+            return Vec::new();
+        }
         let created_us = |it: &IntendedWrite<'_, '_>| {
             let created_ms =
                 u64::try_from(it.timestamp.saturating_sub(history.expected.start_unix_ms));
@@ -54,12 +59,14 @@ impl Waits {
             created_us(it).abs_diff(it.first.batch.sent_us) <= TIMESTAMP_AGE_MAX_US
         });
         let (stale, mut latencies) = (waits_on_former_leader(history, topic), Vec::new());
+        let silences = silences(history, topic, writes);
         let waits = self.writes.entry(topic.to_owned()).or_default();
-        for write in writes {
+        for (index, write) in writes.iter().enumerate() {
             let (batch, to_us) = (write.first.batch, write.last.entry.at_us);
             let earliest_us =
-                if follows_clock { history.started_us(batch.sent_us) } else { batch.sent_us };
+                if follows_clock { history.started_us(write.first.process) } else { batch.sent_us };
             let from_us = created_us(write).clamp(earliest_us, batch.sent_us);
+            let from_us = silences.get(&index).map_or(from_us, |it| from_us.min(*it));
             if write.acknowledged.is_some() || batch.acks == 0 {
                 waits.push(RecordWait { partition: batch.partition.1, from_us, to_us });
             }
@@ -82,19 +89,97 @@ impl Waits {
         }
         latencies
     }
+
+    pub(super) fn measure_reads<'a>(
+        &mut self,
+        history: &IndexedHistory<'a>,
+        consumption: &Consumption<'a>,
+        findings: &mut Findings<'_, 'a>,
+    ) {
+        let partition = &consumption.log.partition;
+        let records = consumption.log.records.iter().zip(&consumption.deliveries);
+        // A look at an old record is no wait for it.
+        for (stored, delivery) in records
+            .filter(|it| consumption.is_followed && it.0.state == TransactionState::Committed)
+        {
+            let is_ahead = consumption.position.is_some_and(|it| it <= stored.offset);
+            let until_us =
+                delivery.first.map(|it| it.at_us).or(history.last_stop_us.filter(|_| is_ahead));
+            let (Some(acknowledged), Some(to_us)) = (delivery.acknowledged, until_us) else {
+                continue;
+            };
+            // A share group's delivery gap includes the time in which the leader took no records.
+            let from_us = match (&acknowledged.event, delivery.first.map(|it| &it.event)) {
+                (Event::Input { sent_us: Some(sent_us), .. }, Some(Event::Share(_))) => *sent_us,
+                _ => acknowledged.at_us,
+            };
+            let wait = RecordWait { partition: partition.1, from_us: from_us.min(to_us), to_us };
+            self.reads.entry(partition.0.clone()).or_default().push(wait);
+            let Some(wait_us) = history.duration_after_first_fault_us(wait.from_us, to_us) else {
+                continue;
+            };
+            let (wait_ms, offset) = (wait_us as f64 / 1000.0, stored.offset);
+            findings.verdict.read_gap_ms =
+                Some(wait_ms.max(findings.verdict.read_gap_ms.unwrap_or(0.0)));
+            if let Some(limit) = history.expected.read_gap_ms.filter(|it| wait_ms > f64::from(*it))
+            {
+                findings.count(FindingKind::SlowRead, None, &partition.0, || {
+                    let example = format!("{partition}: offset {offset} waited {wait_ms:.0} ms, and the limit is {limit} ms");
+                    (example, delivery.first.into_iter().chain([acknowledged]).collect())
+                });
+            }
+        }
+    }
 }
 
-/// For each leader change, the Produce request that kept waiting longest on the former leader.
+/// The proxy sees no attempt while a client cannot connect. So if a producer that was writing steadily
+/// falls silent during the faults, its next write has waited since it was due. Returns those times, by
+/// the index of the write.
+fn silences(
+    history: &IndexedHistory<'_>,
+    topic: &str,
+    writes: &[IntendedWrite<'_, '_>],
+) -> HashMap<usize, u64> {
+    let is_stored =
+        |it: &usize| writes[*it].acknowledged.is_some() || writes[*it].last.batch.acks == 0;
+    let mut order = Vec::from_iter((0..writes.len()).filter(is_stored));
+    order.sort_by_key(|it| writes[*it].last.entry.at_us);
+    let (mut previous, mut due) = (BTreeMap::new(), HashMap::new());
+    for index in order {
+        let Attempt { entry, process, .. } = *writes[index].last;
+        let client = history.clients.id(&entry.event).unwrap_or_default();
+        for activity in
+            [Activity::Writing(topic.into()), Activity::WritingAs(topic.into(), client.into())]
+        {
+            let usual_us = history.activities.usual_gap_us(&activity);
+            if let (Some(last_us), Some(usual_us)) =
+                (previous.insert(activity, entry.at_us), usual_us)
+                && !history.is_calm(last_us, entry.at_us)
+            {
+                let due_us = last_us.max(history.started_us(process)).saturating_add(usual_us);
+                due.entry(index).and_modify(|it: &mut u64| *it = due_us.min(*it)).or_insert(due_us);
+            }
+        }
+    }
+    due
+}
+
+/// For each change to a leader that the application could reach, the Produce request that kept waiting
+/// longest on the former leader.
 fn waits_on_former_leader<'h, 'a>(
     history: &'h IndexedHistory<'a>,
     topic: &str,
 ) -> Vec<(&'a TimedEvent, &'h Attempt<'a>)> {
     let mut waits = BTreeMap::new();
-    let slow = history.attempts[topic]
-        .iter()
+    let slow = history
+        .attempts
+        .get(topic)
+        .into_iter()
+        .flatten()
         .filter(|it| it.entry.at_us.saturating_sub(it.batch.sent_us) >= STALE_WAIT_MIN_US);
     for attempt in slow {
         let moved = history.leader_change_after(attempt.batch);
+        let moved = moved.filter(|it| matches!(it.event, Event::Leader { unreachable: false, .. }));
         if let Some(moved) =
             moved.filter(|it| attempt.entry.at_us.saturating_sub(it.at_us) >= STALE_WAIT_MIN_US)
         {

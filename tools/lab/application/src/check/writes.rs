@@ -1,44 +1,237 @@
-//! Compares what the application meant to produce to a topic with the topic's logs. Every record
-//! ends as stored once and in order, or in a finding.
+//! Translates what the application meant to produce to a topic into sends, and explains the anomalies
+//! that the checker finds in them.
+//!
+//! A retry may go to another partition, so the partitions of a topic form one log, end to end. A
+//! record's value is the index of its intended write.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
+
+use history::OperationOutcome;
 
 use super::ClientSideCause;
 use super::findings::Findings;
 use super::index::{Attempt, IndexedHistory};
 use super::retries::IntendedWrite;
-use crate::event::{Digest, FindingKind, ProducedBatch, TimedEvent, TransactionState};
+use super::translation::{Translation, indexes};
+use crate::event::{
+    Digest, Event, FindingKind, ReadBackLog, StoredRecord, TimedEvent, TransactionState,
+};
 use crate::narration::describe_outcome;
 
 /// How long a failed record must have gone without a retry when the application is stopped.
 const ABANDONED_AFTER_US: u64 = 2_000_000;
 
-pub(super) fn check<'a>(
+/// A committed record of the topic.
+pub(super) struct StoredCopy<'h, 'a> {
+    pub log: &'a ReadBackLog,
+    pub record: &'a StoredRecord,
+    /// The attempt that has stored it, as far as that can be told.
+    pub attempt: Option<&'h Attempt<'a>>,
+    write: Option<usize>,
+}
+
+pub(super) fn check<'h, 'a>(
     history: &IndexedHistory<'a>,
     topic: &str,
-    writes: &[IntendedWrite<'_, 'a>],
+    writes: &[IntendedWrite<'h, 'a>],
     findings: &mut Findings<'_, 'a>,
-) {
+) -> Vec<StoredCopy<'h, 'a>> {
     let acknowledged =
         writes.iter().filter(|it| it.acknowledged.is_some() || it.first.batch.acks == 0).count();
     findings.verdict.acknowledged += acknowledged as u64;
     findings.verdict.unacknowledged += (writes.len() - acknowledged) as u64;
-    let mut copies = history.committed_copies(topic);
-    let mut checker = WriteChecker { history, topic, writes, findings };
-    checker.report_unaccounted_records();
-    checker.report_reordered_records(&copies);
-    checker.report_lost_records(&mut copies);
-    checker.report_records_without_acknowledgement(copies);
+    let (copies, contents) =
+        (match_copies(history, topic, writes), history.committed_copies(topic));
+    let (mut translation, mut streams) = (Translation::new(), HashMap::new());
+    let mut predecessors = HashMap::new();
+    for (index, write) in writes.iter().enumerate() {
+        // The order of two records is known only if both were first sent on one connection, to the
+        // partition and in the transaction in which they ended.
+        let first = write.first.batch;
+        let is_ordered = contents.get(&write.digest) == Some(&1)
+            && write.acknowledged.is_some_and(|(it, _)| {
+                it.batch.partition == first.partition
+                    && (!first.transactional || it.transaction == write.first.transaction)
+            });
+        let mut process = index;
+        if is_ordered {
+            let stream = streams.entry((first.connection, first.partition.1)).or_insert([index; 2]);
+            predecessors.insert(index, std::mem::replace(&mut stream[1], index));
+            process = stream[0];
+        }
+        let is_owed = must_be_stored(history, write, contents.contains_key(&write.digest));
+        let outcome = if is_owed { OperationOutcome::Ok } else { OperationOutcome::Info };
+        translation.send(process as u32, outcome, index as u64);
+    }
+    // A history of another program may not say how its batches are numbered.
+    let sequence = |it: &StoredCopy<'_, '_>| match it.log.batches.is_empty() {
+        true => it.attempt?.batch.producer,
+        false => it.log.sequence_at(it.record.offset),
+    };
+    translation
+        .sequences((0..).zip(&copies).filter_map(|(at, it)| Some((at, sequence(it)?))).collect());
+    let value =
+        |at: i64, it: &StoredCopy<'_, '_>| it.write.unwrap_or(writes.len() + at as usize) as u64;
+    let verdict =
+        translation.check((0..).zip(&copies).map(|(at, it)| (at, value(at, it))).collect());
+
+    if verdict.phantom.count > 0 && !history.is_input(topic) {
+        findings.mark_incomplete(format!("records in the topic {topic} bypassed the proxy"));
+    }
+    let mut report = |kind, cause, index: usize, what: String, other: Option<&'a TimedEvent>| {
+        let IntendedWrite { first, last, .. } = writes[index];
+        let events = [first.entry, last.entry].into_iter().chain(other);
+        findings.count(kind, cause, topic, || (example_of(history, first, what), events.collect()));
+    };
+    for index in indexes(&verdict.lost) {
+        let write = &writes[index];
+        let (kind, cause, what) = explain_loss(history, write);
+        let moved = history.leader_change_after(write.last.batch);
+        report(kind, cause, index, what, moved.filter(|_| kind == FindingKind::Lost));
+    }
+    let without_idempotence = |index: usize| {
+        writes[index].first.batch.producer.is_none().then_some(ClientSideCause::NoIdempotence)
+    };
+    let duplicated = indexes(&verdict.duplicated).map(|it| (it, without_idempotence(it)));
+    let resent = indexes(&verdict.resent).map(|it| (it, Some(ClientSideCause::NewSequence)));
+    for (index, cause) in duplicated.chain(resent) {
+        report(
+            FindingKind::Duplicated,
+            cause,
+            index,
+            "a record that was retried is stored twice".into(),
+            None,
+        );
+    }
+    for index in indexes(&verdict.reordered) {
+        let earlier = predecessors[&index];
+        let cause = without_idempotence(earlier).filter(|_| writes[earlier].is_retried());
+        let [one, other] = [earlier, index].map(|it| writes[it].acknowledged.map_or(0, |it| it.1));
+        let what = format!("offset {one} was sent before offset {other}");
+        report(FindingKind::Reordered, cause, earlier, what, Some(writes[index].last.entry));
+    }
+    copies
 }
 
-/// Reports that a topic has records which neither the lab nor the application's traffic explains.
-pub(super) fn report_bypass(
-    history: &IndexedHistory<'_>,
+/// Finds the write of each committed record: by its acknowledged offset, and otherwise by content.
+fn match_copies<'h, 'a>(
+    history: &IndexedHistory<'a>,
     topic: &str,
-    findings: &mut Findings<'_, '_>,
-) {
-    if !history.is_input(topic) {
-        findings.mark_incomplete(format!("records in the topic {topic} bypassed the proxy"));
+    writes: &[IntendedWrite<'h, 'a>],
+) -> Vec<StoredCopy<'h, 'a>> {
+    let stored = history.logs_of(topic).flat_map(|log| log.committed().map(move |it| (log, it)));
+    let mut copies = Vec::from_iter(stored.map(|(log, record)| StoredCopy {
+        log,
+        record,
+        attempt: None,
+        write: None,
+    }));
+    let (mut unplaced, mut retried) = (HashMap::<Digest, Vec<usize>>::new(), HashMap::new());
+    // Of two writes that were acknowledged at one offset, the older is the one that is lost.
+    for (index, write) in writes.iter().enumerate().rev() {
+        let at = write.acknowledged.and_then(|(attempt, offset)| {
+            let place = |it: &StoredCopy<'_, '_>| (it.log.partition.1, it.record.offset);
+            copies.binary_search_by_key(&(attempt.batch.partition.1, offset), place).ok()
+        });
+        match at.map(|it| &mut copies[it]) {
+            Some(copy) if copy.write.is_none() && copy.record.digest == write.digest => {
+                (copy.write, copy.attempt) = (Some(index), write.acknowledged.map(|it| it.0))
+            }
+            _ if write.acknowledged.is_none() || write.is_retried() => {
+                unplaced.entry(write.digest).or_default().push(index)
+            }
+            _ => {}
+        }
+        retried.extend(write.is_retried().then_some((write.digest, index)));
+    }
+    for copy in copies.iter_mut().filter(|it| it.write.is_none()) {
+        let digest = &copy.record.digest;
+        copy.write = unplaced.get_mut(digest).and_then(Vec::pop).or(retried.get(digest).copied());
+        copy.attempt = copy.write.map(|it| writes[it].first);
+    }
+    copies
+}
+
+/// Whether the application has gone on as if a record was stored, and neither retention nor
+/// compaction explains its absence.
+fn must_be_stored(
+    history: &IndexedHistory<'_>,
+    write: &IntendedWrite<'_, '_>,
+    is_content_stored: bool,
+) -> bool {
+    let attempt = write.acknowledged.map_or(write.last, |it| it.0);
+    let Some(log) = history.log(&attempt.batch.partition) else { return false };
+    match write.acknowledged.map(|it| (it.1, log.record_at(it.1))) {
+        Some((_, Some(it)))
+            if it.digest == write.digest && it.state != TransactionState::Committed =>
+        {
+            it.state == TransactionState::Aborted && attempt.is_committed
+        }
+        Some((offset, stored)) => {
+            stored.is_some() || offset >= log.end || offset >= log.start && !log.compacted
+        }
+        None => {
+            !write.is_in_doubt
+                && (log.start == 0 && !log.compacted || attempt.batch.error_code.is_some())
+                && (attempt.batch.acks == 0 || was_given_up(history, attempt, is_content_stored))
+        }
+    }
+}
+
+/// Whether the application outlived a failed attempt on a healthy cluster. An aborted transaction
+/// withdraws its records, and so does a crash before the application had moved on.
+fn was_given_up(
+    history: &IndexedHistory<'_>,
+    attempt: &Attempt<'_>,
+    is_content_stored: bool,
+) -> bool {
+    let after_us = attempt.entry.at_us.saturating_add(ABANDONED_AFTER_US);
+    let has_moved_on = || {
+        let attempts = &history.attempts[&*attempt.batch.partition.0];
+        let mut later =
+            attempts[attempts.partition_point(|it| it.batch.sent_us < after_us)..].iter();
+        later.any(|it| {
+            (it.process, &it.batch.partition) == (attempt.process, &attempt.batch.partition)
+                && it.batch.offset.is_some()
+        })
+    };
+    (!attempt.batch.transactional || attempt.is_committed)
+        && match history.has_successor(attempt.process) {
+            false => {
+                (history.recovered_us.is_some() || !history.has_starts)
+                    && after_us <= history.end_us()
+            }
+            true => !is_content_stored && has_moved_on(),
+        }
+}
+
+fn explain_loss(
+    history: &IndexedHistory<'_>,
+    write: &IntendedWrite<'_, '_>,
+) -> (FindingKind, Option<ClientSideCause>, String) {
+    let batch = write.acknowledged.map_or(write.last, |it| it.0).batch;
+    let (broker, acks) = (batch.broker, batch.acks);
+    match write.acknowledged {
+        Some((_, offset)) => {
+            // Waiting for the followers would have helped only if one of them took over.
+            let leaders = &history.partitions[&batch.partition].entries;
+            let is_unwatched = !leaders.iter().any(|it| matches!(it.event, Event::Leader { .. }));
+            let is_weak =
+                acks >= 0 && (is_unwatched || history.leader_change_after(batch).is_some());
+            let what = format!(
+                "broker {broker} acknowledged offset {offset} with acks={acks}, but the record is gone"
+            );
+            (FindingKind::Lost, is_weak.then_some(ClientSideCause::WeakAcks), what)
+        }
+        None if acks == 0 => {
+            let what = format!("a record sent to broker {broker} with acks=0 is not in the log");
+            (FindingKind::Lost, Some(ClientSideCause::WeakAcks), what)
+        }
+        None => {
+            let what =
+                format!("the last attempt, to broker {broker}, got {}", describe_outcome(batch));
+            (FindingKind::Abandoned, Some(ClientSideCause::NoRetry), what)
+        }
     }
 }
 
@@ -50,195 +243,4 @@ pub(super) fn example_of(
 ) -> String {
     let client = history.clients.id(&attempt.entry.event).unwrap_or_default();
     format!("{}, client {client:?}: {what}", attempt.batch.partition)
-}
-
-struct WriteChecker<'c, 'h, 'f, 'a> {
-    history: &'c IndexedHistory<'a>,
-    topic: &'c str,
-    writes: &'c [IntendedWrite<'h, 'a>],
-    findings: &'c mut Findings<'f, 'a>,
-}
-
-impl<'a> WriteChecker<'_, '_, '_, 'a> {
-    /// `describe` returns the example, and an event to show besides the write's own attempts.
-    fn report(
-        &mut self,
-        kind: FindingKind,
-        cause: Option<ClientSideCause>,
-        write: &IntendedWrite<'_, 'a>,
-        describe: impl FnOnce() -> (String, Option<&'a TimedEvent>),
-    ) {
-        self.findings.count(kind, cause, self.topic, || {
-            let (what, other) = describe();
-            let events = [write.first.entry, write.last.entry].into_iter().chain(other);
-            (example_of(self.history, write.first, what), events.collect())
-        });
-    }
-
-    /// Takes the records that were acknowledged and are stored out of `copies`.
-    fn report_lost_records(&mut self, copies: &mut HashMap<Digest, usize>) {
-        let (history, mut claimed) = (self.history, HashSet::new());
-        // Iterate from the newest write to the oldest, so that if two writes were acknowledged at
-        // the same offset, the older one is reported as lost.
-        for write in self.writes.iter().rev() {
-            let Some((attempt, offset)) = write.acknowledged else { continue };
-            let Some(log) = history.log(&attempt.batch.partition) else { continue };
-            let is_lost = match log.record_at(offset) {
-                Some(stored)
-                    if stored.digest != write.digest
-                        || !claimed.insert((log.partition.1, offset)) =>
-                {
-                    true
-                }
-                Some(stored) if stored.state == TransactionState::Committed => {
-                    take_copy(copies, write.digest);
-                    false
-                }
-                Some(stored) => stored.state == TransactionState::Aborted && attempt.is_committed,
-                None => offset >= log.end || offset >= log.start && !log.compacted,
-            };
-            if is_lost {
-                let ProducedBatch { broker, acks, .. } = attempt.batch;
-                self.report(FindingKind::Lost, (*acks >= 0).then_some(ClientSideCause::WeakAcks), write, || {
-                    let what = format!("broker {broker} acknowledged offset {offset} with acks={acks}, but the record is gone");
-                    (what, history.leader_change_after(attempt.batch))
-                });
-            }
-        }
-    }
-
-    /// Finds the records that got no acknowledgement and are not among the remaining `copies`.
-    fn report_records_without_acknowledgement(&mut self, mut copies: HashMap<Digest, usize>) {
-        let history = self.history;
-        for write in self.writes.iter().filter(|it| it.acknowledged.is_none()) {
-            let batch = write.last.batch;
-            let is_log_whole =
-                history.log(&batch.partition).is_some_and(|it| it.start == 0 && !it.compacted);
-            if take_copy(&mut copies, write.digest)
-                || write.is_in_doubt
-                || !is_log_whole && batch.error_code.is_none()
-            {
-                continue;
-            }
-            let broker = batch.broker;
-            if batch.acks == 0 {
-                self.report(FindingKind::Lost, Some(ClientSideCause::WeakAcks), write, || {
-                    let what =
-                        format!("a record sent to broker {broker} with acks=0 is not in the log");
-                    (what, history.leader_change_after(batch))
-                });
-            } else if self.was_given_up(write.last, copies.contains_key(&write.digest)) {
-                self.report(FindingKind::Abandoned, Some(ClientSideCause::NoRetry), write, || {
-                    (
-                        format!(
-                            "the last attempt, to broker {broker}, got {}",
-                            describe_outcome(batch)
-                        ),
-                        None,
-                    )
-                });
-            }
-        }
-    }
-
-    /// Whether the application outlived a failed attempt on a healthy cluster, and went on as if its
-    /// records were stored. An aborted transaction withdraws them, and so does a crash before the
-    /// application had moved on.
-    fn was_given_up(&self, attempt: &Attempt<'_>, is_content_stored: bool) -> bool {
-        let history = self.history;
-        let end_us =
-            history.last_stop_us.or(history.entries.last().map(|it| it.at_us)).unwrap_or(0);
-        let has_moved_on = || {
-            let attempts = &history.attempts[self.topic];
-            let after_us = attempt.entry.at_us.saturating_add(ABANDONED_AFTER_US);
-            let later =
-                attempts[attempts.partition_point(|it| it.batch.sent_us < after_us)..].iter();
-            let mut later = later.take_while(|it| it.restarts == attempt.restarts);
-            later.any(|it| {
-                it.batch.partition == attempt.batch.partition && it.batch.offset.is_some()
-            })
-        };
-        (!attempt.batch.transactional || attempt.is_committed)
-            && match attempt.restarts == history.restarts_at(end_us) {
-                true => {
-                    (history.recovered_us.is_some() || !history.has_starts)
-                        && end_us.saturating_sub(attempt.entry.at_us) >= ABANDONED_AFTER_US
-                }
-                false => !is_content_stored && has_moved_on(),
-            }
-    }
-
-    /// Finds records in the logs that the application's recorded writes do not account for:
-    /// duplicates caused by retries, and records that bypassed the recording proxy.
-    fn report_unaccounted_records(&mut self) {
-        let mut meant: HashMap<Digest, (usize, Option<&IntendedWrite<'_, 'a>>)> = HashMap::new();
-        for write in self.writes {
-            let (count, retried) = meant.entry(write.digest).or_default();
-            *count += 1;
-            *retried = retried.or(write.is_retried().then_some(write));
-        }
-        for log in self.history.logs_of(self.topic) {
-            for stored in log.committed() {
-                match meant.get_mut(&stored.digest) {
-                    Some((0, Some(write))) => {
-                        let cause = match (write.first.batch.producer, write.last.batch.producer) {
-                            (None, _) => Some(ClientSideCause::NoIdempotence),
-                            (first, last) => {
-                                (first != last).then_some(ClientSideCause::NewSequence)
-                            }
-                        };
-                        self.report(FindingKind::Duplicated, cause, write, || {
-                            (
-                                format!(
-                                    "offset {} of {} repeats a record that was retried",
-                                    stored.offset, log.partition
-                                ),
-                                None,
-                            )
-                        });
-                    }
-                    Some((0, None)) | None => {
-                        report_bypass(self.history, self.topic, self.findings)
-                    }
-                    Some((count, _)) => *count -= 1,
-                }
-            }
-        }
-    }
-
-    /// Finds records that are stored out of send order. That order is known only among records that
-    /// were first sent on the same connection, to the partition and transaction that they ended in.
-    fn report_reordered_records(&mut self, copies: &HashMap<Digest, usize>) {
-        let mut lowest_later: HashMap<(u64, i32), (i64, &TimedEvent)> = HashMap::new();
-        for write in self.writes.iter().rev().filter(|it| copies.get(&it.digest) == Some(&1)) {
-            let (Some((attempt, offset)), first) = (write.acknowledged, write.first.batch) else {
-                continue;
-            };
-            let stored = self.history.log(&first.partition).and_then(|it| it.record_at(offset));
-            if stored.is_none_or(|it| {
-                it.digest != write.digest || it.state != TransactionState::Committed
-            }) || first.transactional && attempt.transaction != write.first.transaction
-            {
-                continue;
-            }
-            let lowest = lowest_later
-                .entry((first.connection, first.partition.1))
-                .or_insert((offset, attempt.entry));
-            let (later, entry) = *lowest;
-            if offset <= later {
-                *lowest = (offset, attempt.entry);
-                continue;
-            }
-            let cause = (write.is_retried() && first.producer.is_none())
-                .then_some(ClientSideCause::NoIdempotence);
-            self.report(FindingKind::Reordered, cause, write, || {
-                (format!("offset {offset} was sent before offset {later}"), Some(entry))
-            });
-        }
-    }
-}
-
-/// Returns whether a copy was left.
-fn take_copy(copies: &mut HashMap<Digest, usize>, digest: Digest) -> bool {
-    copies.get_mut(&digest).is_some_and(|left| std::mem::replace(left, left.saturating_sub(1)) > 0)
 }

@@ -25,22 +25,36 @@ pub struct Aim {
     pub topic: Option<String>,
 }
 
-/// An armed [`Aim`]. It holds the first response that matches, or all requests that do. Dropping it
+/// Where a held request came from, and where it was sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Route {
+    pub instance: usize,
+    pub broker: i32,
+}
+
+/// What decides whether an [`Aim`] matches a request.
+pub(super) struct Subject {
+    pub api: ApiKey,
+    pub topics: Vec<String>,
+    /// Whether it has acknowledgements of a share group, which a ShareFetch request may also carry.
+    pub acknowledges: bool,
+}
+
+/// An armed [`Aim`]. It holds the first response that matches, or all matching requests of the
+/// instance that sends the first. Dropping it
 /// closes their connections in place of passing them on.
 #[derive(Debug)]
 pub struct Interception {
-    receiver: oneshot::Receiver<i32>,
+    receiver: oneshot::Receiver<Route>,
     is_released: watch::Sender<bool>,
 }
 
 impl Interception {
-    /// Waits until a message is held, and returns the broker that the request was sent to. `None`
-    /// if there was none within `limit`.
-    pub async fn wait(&mut self, limit: Duration) -> Option<i32> {
-        let broker =
-            tokio::time::timeout(limit, &mut self.receiver).await.ok().and_then(Result::ok);
-        self.is_released.send_replace(broker.is_none());
-        broker
+    /// Waits until a message is held, and returns its route. `None` if there was none within `limit`.
+    pub async fn wait(&mut self, limit: Duration) -> Option<Route> {
+        let route = tokio::time::timeout(limit, &mut self.receiver).await.ok().and_then(Result::ok);
+        self.is_released.send_replace(route.is_none());
+        route
     }
 
     /// Passes the held messages on.
@@ -52,8 +66,9 @@ impl Interception {
 #[derive(Debug)]
 struct ArmedAim {
     aim: Aim,
+    instance: Option<usize>,
     /// `None` once a message has matched.
-    receiver: Option<oneshot::Sender<i32>>,
+    receiver: Option<oneshot::Sender<Route>>,
     is_released: watch::Receiver<bool>,
 }
 
@@ -61,32 +76,30 @@ struct ArmedAim {
 pub(super) struct Aims(Mutex<Vec<ArmedAim>>);
 
 impl Aims {
-    pub(super) fn arm(&self, aim: Aim) -> Interception {
+    pub(super) fn arm(&self, aim: Aim, instance: Option<usize>) -> Interception {
         let ((sender, receiver), (release, is_released)) =
             (oneshot::channel(), watch::channel(false));
-        lock(&self.0).push(ArmedAim { aim, receiver: Some(sender), is_released });
+        lock(&self.0).push(ArmedAim { aim, instance, receiver: Some(sender), is_released });
         Interception { receiver, is_released: release }
     }
 
     /// Waits while a message is held. Returns whether it may pass.
-    pub(super) async fn admit(
-        &self,
-        side: Side,
-        api: ApiKey,
-        topics: &[String],
-        broker: i32,
-    ) -> bool {
+    pub(super) async fn admit(&self, side: Side, subject: &Subject, route: Route) -> bool {
         let held = {
             let mut armed = lock(&self.0);
             armed.retain(|it| it.is_released.has_changed().is_ok());
             let matching = armed.iter_mut().find(|it| {
-                (it.aim.side, it.aim.api) == (side, api)
-                    && it.aim.topic.as_ref().is_none_or(|topic| topics.contains(topic))
+                it.aim.side == side
+                    && (it.aim.api == subject.api
+                        || it.aim.api == ApiKey::ShareAcknowledge && subject.acknowledges)
+                    && it.instance.is_none_or(|it| it == route.instance)
+                    && it.aim.topic.as_ref().is_none_or(|topic| subject.topics.contains(topic))
                     && (side == Side::Before || it.receiver.is_some())
             });
             matching.map(|it| {
                 // Ignore the error: the interception was dropped, which `is_released` reports.
-                let _ = it.receiver.take().map(|it| it.send(broker));
+                let _ = it.receiver.take().map(|it| it.send(route));
+                it.instance = Some(route.instance);
                 it.is_released.clone()
             })
         };

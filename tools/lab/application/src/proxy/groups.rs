@@ -16,15 +16,15 @@ pub(super) fn events_of_request(
     connection: u64,
     body: &mut Decoder,
 ) -> Result<(Option<Event>, Option<Event>)> {
-    let join = |group: &Str, topics: &[Str]| {
+    let join = |group: &Str, topics: &[Str], session_timeout_ms| {
         let topics = topics.iter().map(Str::to_string).collect();
-        Some(Event::Join { connection, group: group.to_string(), topics })
+        Some(Event::Join { connection, group: group.to_string(), topics, session_timeout_ms })
     };
     let heartbeat = |group: &Str| Some(Event::Heartbeat { connection, group: group.to_string() });
     let leave = |group: &Str| Some(Event::Leave { connection, group: group.to_string() });
     let modern = |group: &Str, epoch: i32, topics: Option<Vec<Str>>| match epoch {
         ..0 => (leave(group), None),
-        _ => (topics.and_then(|it| join(group, &it)), heartbeat(group)),
+        _ => (topics.and_then(|it| join(group, &it, None)), heartbeat(group)),
     };
     Ok(match id.api {
         ApiKey::JoinGroup => {
@@ -34,7 +34,8 @@ pub(super) fn events_of_request(
             let subscription = protocol.and_then(|it| {
                 ConsumerProtocolSubscription::from_versioned_or_newer(it.metadata.clone()).ok()
             });
-            (join(&request.group_id, &subscription.unwrap_or_default().topics), None)
+            let timeout_ms = request.session_timeout_ms.try_into().ok();
+            (join(&request.group_id, &subscription.unwrap_or_default().topics, timeout_ms), None)
         }
         ApiKey::SyncGroup => {
             (None, heartbeat(&SyncGroupRequest::decode(body, id.version)?.group_id))

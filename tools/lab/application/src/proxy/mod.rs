@@ -1,6 +1,6 @@
-//! The proxy that records an application's Kafka traffic. It listens on one port per broker, and
-//! replaces the broker addresses in responses with its own. A client that bootstraps from the proxy
-//! therefore sends all requests through it.
+//! The proxy that records an application's Kafka traffic. For each instance, it listens on one port
+//! per broker, and replaces the broker addresses in responses with those. A client that bootstraps
+//! from the proxy therefore sends all requests through it, and the port tells its instance.
 
 mod addresses;
 mod aims;
@@ -29,7 +29,7 @@ use util::locks::lock;
 use uuid::Uuid;
 
 use self::aims::Aims;
-pub use self::aims::{Aim, Interception, Side};
+pub use self::aims::{Aim, Interception, Route, Side};
 use crate::Recording;
 use crate::event::MESSAGE_BYTES_MAX;
 
@@ -40,19 +40,24 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
 /// The recording proxy between the application and the brokers. Dropping it closes its connections.
 #[derive(Debug)]
 pub struct Proxy {
-    shared: Arc<SharedProxyState>,
+    instances: Vec<Arc<SharedProxyState>>,
+    aims: Arc<Aims>,
     network: Network<i32>,
-    listeners: JoinSet<()>,
+    listeners: Mutex<JoinSet<()>>,
 }
 
+/// What the connections of one instance share.
 #[derive(Debug)]
 struct SharedProxyState {
+    instance: usize,
     recording: Recording,
+    /// Whether the lab produces input, so that records may contain tokens.
+    has_input: bool,
     /// The port on which the proxy listens for each broker, by broker ID.
     ports: BTreeMap<i32, u16>,
     topic_names: Mutex<BTreeMap<Uuid, String>>,
-    aims: Aims,
-    last_connection: AtomicU64,
+    aims: Arc<Aims>,
+    last_connection: Arc<AtomicU64>,
     open_connections: Semaphore,
 }
 
@@ -61,43 +66,52 @@ impl Proxy {
     /// represented by their broker IDs.
     pub const APPLICATION: i32 = -1;
 
-    /// Starts a proxy for `brokers`, a map from broker ID to address. The listener for the first
-    /// broker binds `first_port`, or a free port if `first_port` is 0.
+    /// Starts a proxy for `brokers`, a map from broker ID to address. The first instance's listener
+    /// for the first broker binds `first_port`, or a free port if `first_port` is 0.
     pub async fn start(
         brokers: &BTreeMap<i32, String>,
+        instance_count: usize,
         mut first_port: u16,
         recording: Recording,
     ) -> io::Result<Self> {
-        let (network, mut ports, mut routes) = (Network::default(), BTreeMap::new(), Vec::new());
+        let (network, mut links) = (Network::default(), BTreeMap::new());
         for (broker, address) in brokers {
-            let port = std::mem::take(&mut first_port);
-            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
-            ports.insert(*broker, listener.local_addr()?.port());
             let address = lookup_host(address).await?.min_by_key(SocketAddr::is_ipv6);
             let address = address.ok_or(io::ErrorKind::AddrNotAvailable)?;
-            routes.push((
-                listener,
-                *broker,
-                network.start_proxy(&Self::APPLICATION, broker, address).await?,
-            ));
+            links.insert(*broker, network.start_proxy(&Self::APPLICATION, broker, address).await?);
         }
-        let shared = Arc::new(SharedProxyState {
-            recording,
-            ports,
-            topic_names: Mutex::default(),
-            aims: Aims::default(),
-            last_connection: AtomicU64::new(0),
-            open_connections: Semaphore::new(CONNECTIONS_MAX),
-        });
-        let listeners = routes
-            .into_iter()
-            .map(|(listener, broker, link)| accept_loop(listener, broker, link, shared.clone()));
-        Ok(Self { listeners: listeners.collect(), shared, network })
+        let (aims, last_connection) = (Arc::<Aims>::default(), Arc::<AtomicU64>::default());
+        let (mut instances, mut listeners) = (Vec::new(), JoinSet::new());
+        for instance in 0..instance_count {
+            let (mut ports, mut bound) = (BTreeMap::new(), Vec::new());
+            for broker in brokers.keys() {
+                let port = std::mem::take(&mut first_port);
+                let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
+                ports.insert(*broker, listener.local_addr()?.port());
+                bound.push((listener, *broker));
+            }
+            let shared = Arc::new(SharedProxyState {
+                instance,
+                recording: recording.clone(),
+                has_input: recording.has_input(),
+                ports,
+                topic_names: Mutex::default(),
+                aims: aims.clone(),
+                last_connection: last_connection.clone(),
+                open_connections: Semaphore::new(CONNECTIONS_MAX),
+            });
+            for (listener, broker) in bound {
+                listeners.spawn(accept_loop(listener, broker, links[&broker], shared.clone()));
+            }
+            instances.push(shared);
+        }
+        Ok(Self { instances, aims, network, listeners: listeners.into() })
     }
 
-    /// The application's `bootstrap.servers`.
-    pub fn bootstrap(&self) -> String {
-        Vec::from_iter(self.shared.ports.values().map(|port| format!("127.0.0.1:{port}"))).join(",")
+    /// An instance's `bootstrap.servers`.
+    pub fn bootstrap(&self, instance: usize) -> String {
+        let ports = self.instances[instance].ports.values();
+        Vec::from_iter(ports.map(|port| format!("127.0.0.1:{port}"))).join(",")
     }
 
     /// The simulated network between the application and the brokers, in which faults can be
@@ -106,19 +120,22 @@ impl Proxy {
         &self.network
     }
 
-    /// Holds the next request or response that `aim` names.
-    pub fn intercept(&self, aim: Aim) -> Interception {
-        self.shared.aims.arm(aim)
+    /// Holds the next request or response that `aim` names, of one instance or of any.
+    pub fn intercept(&self, aim: Aim, instance: Option<usize>) -> Interception {
+        self.aims.arm(aim, instance)
     }
 
-    pub fn has_connections(&self) -> bool {
-        self.shared.open_connections.available_permits() < CONNECTIONS_MAX
+    pub fn has_connections(&self, instance: usize) -> bool {
+        self.instances[instance].open_connections.available_permits() < CONNECTIONS_MAX
     }
 
     /// Closes all connections, and waits until their requests have been recorded.
-    pub async fn close(mut self) {
-        self.listeners.shutdown().await;
-        let _ = self.shared.open_connections.acquire_many(CONNECTIONS_MAX as u32).await;
+    pub async fn close(&self) {
+        let mut listeners = std::mem::take(&mut *lock(&self.listeners));
+        listeners.shutdown().await;
+        for instance in &self.instances {
+            let _ = instance.open_connections.acquire_many(CONNECTIONS_MAX as u32).await;
+        }
     }
 }
 
@@ -157,11 +174,12 @@ async fn proxy_connection(
     let session = Mutex::new(ConnectionRecorder::new(shared, connection, broker));
     let ((from_client, mut to_client), (from_broker, mut to_broker)) =
         (client.split(), upstream.split());
+    let route = Route { instance: shared.instance, broker };
     let requests = async {
         let mut frames = FrameReader { from: from_client, buffer: BytesMut::new() };
         while let Some(frame) = frames.next().await? {
-            let (api, topics) = lock(&session).read_request(&frame)?;
-            if !shared.aims.admit(Side::Before, api, &topics, broker).await {
+            let subject = lock(&session).read_request(&frame)?;
+            if !shared.aims.admit(Side::Before, &subject, route).await {
                 return Err(SessionError::Intercepted);
             }
             lock(&session).on_request_forwarded();
@@ -173,8 +191,8 @@ async fn proxy_connection(
         let mut frames = FrameReader { from: from_broker, buffer: BytesMut::new() };
         while let Some(frame) = frames.next().await? {
             let (frame, success) = lock(&session).read_response(frame)?;
-            if let Some((api, topics)) = success
-                && !shared.aims.admit(Side::After, api, &topics, broker).await
+            if let Some(subject) = success
+                && !shared.aims.admit(Side::After, &subject, route).await
             {
                 return Err(SessionError::Intercepted);
             }

@@ -8,15 +8,17 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use kafka::messages::{
     ApiVersionsRequest, EndTxnRequest, FetchRequest, FetchResponse, FindCoordinatorRequest,
-    ListOffsetsRequest, OffsetCommitRequest, ProduceRequest, TxnOffsetCommitRequest,
+    InitProducerIdRequest, ListOffsetsRequest, OffsetCommitRequest, ProduceRequest,
+    TxnOffsetCommitRequest,
 };
 use kafka::{ApiKey, DecodeError, Decoder, EncodeError, Message, Request, RequestHeader};
 use records::{BatchError, RecordIter};
 
+use super::aims::Subject;
 use super::share::{PendingShareRequest, ShareSessions};
 use super::{SharedProxyState, groups};
-use crate::Library;
 use crate::event::{Event, MESSAGE_BYTES_MAX, ProducedBatch, TopicPartition, record_digest};
+use crate::{Library, token};
 
 const IN_FLIGHT_MAX: usize = 100_000;
 const GROUPS_MAX: usize = 10_000;
@@ -51,9 +53,6 @@ pub(super) enum SessionError {
 
 pub(super) type Result<T> = std::result::Result<T, SessionError>;
 
-/// The API of a request, and the topics that it names.
-type Subject = (ApiKey, Vec<String>);
-
 /// What it takes to decode and encode a request's response.
 pub(super) struct RequestId {
     pub api: ApiKey,
@@ -76,6 +75,13 @@ struct PendingRequest {
     /// The error code and the base offset of each batch in a Produce response.
     results: BTreeMap<TopicPartition, (i16, i64)>,
     share: Option<PendingShareRequest>,
+}
+
+impl PendingRequest {
+    fn subject(&self, topics: Vec<String>) -> Subject {
+        let acknowledges = self.share.as_ref().is_some_and(PendingShareRequest::acknowledges);
+        Subject { api: self.id.api, topics, acknowledges }
+    }
 }
 
 pub(super) struct ConnectionRecorder<'a> {
@@ -122,6 +128,7 @@ impl<'a> ConnectionRecorder<'a> {
                 connection: self.connection,
                 client_id,
                 library,
+                instance: self.shared.instance,
             });
         }
         let mut pending = PendingRequest {
@@ -141,8 +148,9 @@ impl<'a> ConnectionRecorder<'a> {
             _ if let Some(share) = &pending.share => share.topics(),
             _ => topics_of(&pending.events),
         };
+        let subject = pending.subject(topics);
         self.pending.push_back(pending);
-        Ok((api, topics))
+        Ok(subject)
     }
 
     fn read_request_body(
@@ -239,6 +247,9 @@ impl<'a> ConnectionRecorder<'a> {
                 let share = self.share_sessions.read_request(&pending.id, body)?;
                 (pending.events, pending.share) = (share.events(), Some(share));
             }
+            ApiKey::InitProducerId => {
+                self.record_transactional_id(&Message::decode(body, version)?)
+            }
             ApiKey::FindCoordinator => {
                 self.record_coordinator_keys(&Message::decode(body, version)?)
             }
@@ -271,7 +282,7 @@ impl<'a> ConnectionRecorder<'a> {
             _ => [topics_of(&pending.events), topics_of(&pending.if_delivered)].concat(),
         };
         let has_succeeded = !topics.is_empty() || !pending.if_delivered.is_empty();
-        let success = has_succeeded.then_some((pending.id.api, topics));
+        let success = has_succeeded.then(|| pending.subject(topics));
         self.pending.push_front(pending);
         Ok((replaced?.unwrap_or(frame), success))
     }
@@ -397,7 +408,13 @@ impl<'a> ConnectionRecorder<'a> {
                 };
                 let mut records = Vec::new();
                 for record in RecordIter::new(&bytes.slice(range), MESSAGE_BYTES_MAX)? {
-                    records.push(record.map(|it| (record_digest(&it), it.timestamp))?);
+                    let record = record?;
+                    records.push((record_digest(&record), record.timestamp));
+                    for index in
+                        self.shared.has_input.then(|| token::find(&record)).into_iter().flatten()
+                    {
+                        self.shared.recording.with_progress(|it| it.note_output(index, sent_us));
+                    }
                 }
                 records.shrink_to_fit();
                 let producer = (header.producer_id, header.producer_epoch, header.base_sequence);
@@ -464,6 +481,17 @@ impl<'a> ConnectionRecorder<'a> {
                 _ => {}
             });
         }
+    }
+
+    fn record_transactional_id(&self, request: &InitProducerIdRequest) {
+        let Some(id) = &request.transactional_id else { return };
+        self.shared.recording.with_progress(|it| {
+            let own = it.instances.entry(self.shared.instance).or_default();
+            own.timeout_ms = own.timeout_ms.max(request.transaction_timeout_ms.unsigned_abs());
+            if own.transactional_ids.len() < GROUPS_MAX {
+                own.transactional_ids.insert(id.to_string());
+            }
+        });
     }
 
     fn finish(&self, PendingRequest { id, events, is_forwarded, .. }: PendingRequest) {

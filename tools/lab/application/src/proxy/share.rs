@@ -49,6 +49,10 @@ impl PendingShareRequest {
         into_events(self.exchanges.values().cloned())
     }
 
+    pub(super) fn acknowledges(&self) -> bool {
+        self.exchanges.values().any(|it| !it.acknowledged.is_empty())
+    }
+
     pub(super) fn topics(&self) -> Vec<String> {
         self.exchanges.keys().map(|it| it.0.clone()).collect()
     }

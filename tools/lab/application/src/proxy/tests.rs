@@ -29,8 +29,8 @@ impl ProxyFixture {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let brokers = BTreeMap::from([(1, listener.local_addr().unwrap().to_string())]);
         let proxy =
-            Proxy::start(&brokers, 0, Recording::start(Expectations::default())).await.unwrap();
-        let client = TcpStream::connect(proxy.bootstrap()).await.unwrap();
+            Proxy::start(&brokers, 1, 0, Recording::start(Expectations::default())).await.unwrap();
+        let client = TcpStream::connect(proxy.bootstrap(0)).await.unwrap();
         Self { proxy, client, broker: listener.accept().await.unwrap().0 }
     }
 
@@ -69,7 +69,7 @@ impl ProxyFixture {
     }
 
     async fn close_and_take_events(self) -> Vec<Event> {
-        let recording = self.proxy.shared.recording.clone();
+        let recording = self.proxy.instances[0].recording.clone();
         self.proxy.close().await;
         recording.finish().entries.into_iter().map(|it| it.event).collect()
     }
@@ -79,7 +79,7 @@ impl ProxyFixture {
 async fn a_new_leader_in_a_response_has_the_address_of_the_proxy() {
     let mut wired = ProxyFixture::new().await;
     let NodeEndpoint { host, port, .. } = wired.produce(6).await.unwrap().node_endpoints.remove(0);
-    assert_eq!(format!("{host}:{port}"), wired.proxy.bootstrap());
+    assert_eq!(format!("{host}:{port}"), wired.proxy.bootstrap(0));
 }
 
 #[tokio::test]
@@ -87,14 +87,14 @@ async fn only_a_successful_response_is_dropped_and_it_is_not_recorded_as_an_ack(
     let mut wired = ProxyFixture::new().await;
     let aim =
         |topic: &str| Aim { side: Side::After, api: ApiKey::Produce, topic: Some(topic.into()) };
-    assert_eq!(wired.proxy.intercept(aim("t")).wait(Duration::ZERO).await, None);
-    let _other_topic = wired.proxy.intercept(aim("u"));
+    assert_eq!(wired.proxy.intercept(aim("t"), None).wait(Duration::ZERO).await, None);
+    let _other_topic = wired.proxy.intercept(aim("u"), None);
     assert!(wired.produce(0).await.is_some());
-    let mut interception = wired.proxy.intercept(aim("t"));
+    let mut interception = wired.proxy.intercept(aim("t"), None);
     let dropped = tokio::spawn(async move { interception.wait(Duration::MAX).await });
     assert!(wired.produce(6).await.is_some());
     assert!(wired.produce(0).await.is_none());
-    assert_eq!(dropped.await.unwrap(), Some(1));
+    assert_eq!(dropped.await.unwrap(), Some(Route { instance: 0, broker: 1 }));
     let outcomes =
         wired.close_and_take_events().await.into_iter().filter_map(|event| match event {
             Event::Produce(batch) => Some((batch.error_code, batch.offset)),
@@ -108,7 +108,7 @@ async fn a_held_commit_reaches_the_broker_and_the_history_only_if_it_is_released
     for is_released in [false, true] {
         let mut wired = ProxyFixture::new().await;
         let aim = Aim { side: Side::Before, api: ApiKey::OffsetCommit, topic: None };
-        let mut interception = wired.proxy.intercept(aim);
+        let mut interception = wired.proxy.intercept(aim, None);
         let topic = OffsetCommitRequestTopic {
             name: "t".into(),
             partitions: vec![Default::default()],
@@ -117,7 +117,7 @@ async fn a_held_commit_reaches_the_broker_and_the_history_only_if_it_is_released
         let request = OffsetCommitRequest { topics: vec![topic], ..Default::default() };
         let frame = kafka::encode_request(1, None, &request, 8).unwrap().to_bytes();
         wired.client.write_all(&frame).await.unwrap();
-        assert_eq!(interception.wait(Duration::MAX).await, Some(1));
+        assert_eq!(interception.wait(Duration::MAX).await, Some(Route { instance: 0, broker: 1 }));
         if is_released {
             interception.release()
         } else {

@@ -1,14 +1,16 @@
 //! The clients that the lab runs alongside a user application. They bypass the proxy.
 
 use std::collections::BTreeMap;
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
 use admin_client::{Bootstrap, Client};
 use anyhow::{Context, Result};
-use application_history::Recording;
 use application_history::event::{Event, TopicPartition};
+use application_history::{Proxy, Recording, token};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -16,6 +18,7 @@ use tokio::time::{interval, sleep, timeout};
 
 use crate::client::{config, fast_failover_settings};
 use crate::experiment::Experiment;
+use crate::run::supervisor::ApplicationSupervisor;
 use crate::system::SystemUnderTest;
 
 const LEADERS_INTERVAL: Duration = Duration::from_millis(200);
@@ -26,7 +29,7 @@ const PENDING_MAX: usize = 50_000;
 /// stops, because a backlog may consist of records that the application has lost.
 const TRICKLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Produces numbered records to `application.input` until it is finished or dropped.
+/// Produces records with tokens to `application.input` until it is finished or dropped.
 pub(super) struct InputProducer {
     stop: oneshot::Sender<()>,
     task: JoinSet<()>,
@@ -49,20 +52,30 @@ impl InputProducer {
             .set("enable.idempotence", "true")
             .create()
             .context("cannot create a producer")?;
-        let template = experiment.application.input_value.clone().unwrap_or_else(|| "{n}".into());
         let (settings, watched) = (experiment.application.clone(), recording.clone());
+        let (templates, backlog) = (settings.input_templates(), settings.input_backlog);
         let is_behind = move || {
-            let backlog =
-                || watched.with_progress(|it| it.input_backlog(settings.output.as_deref()));
-            settings.input_backlog.is_some_and(|it| backlog() >= it.into())
+            backlog.is_some_and(|backlog| {
+                watched.with_progress(|it| it.is_behind(backlog, watched.now_us()))
+            })
         };
         let (partitions, recording) = (experiment.load.partitions, recording.clone());
         let send = move |number: u32| {
             let (producer, topic, recording) = (producer.clone(), topic.clone(), recording.clone());
-            let (key, index) = (number.to_string(), (number % partitions) as i32);
-            let value = template.replace("{n}", &key);
+            let (key, index) =
+                (settings.input_number(number).to_string(), (number % partitions) as i32);
+            let token = token::of_input(number).to_string();
+            let value = templates[number as usize % templates.len()]
+                .replace("{n}", &key)
+                .replace("{token}", &token);
+            let headers =
+                OwnedHeaders::new().insert(Header { key: token::HEADER, value: Some(&token) });
             async move {
-                let record = FutureRecord::to(&topic).partition(index).key(&key).payload(&value);
+                let record = FutureRecord::to(&topic)
+                    .partition(index)
+                    .key(&key)
+                    .payload(&value)
+                    .headers(headers);
                 let sent_us = Some(recording.now_us());
                 match producer.send(record, Duration::ZERO).await {
                     Ok(sent) => recording.record(Event::Input {
@@ -107,7 +120,11 @@ impl InputProducer {
 
 /// Polls the brokers' metadata, and adds each new leader epoch of a partition to `recording`. Never
 /// returns.
-pub(super) async fn watch_leaders(bootstrap: Bootstrap, recording: Recording) {
+pub(super) async fn watch_leaders(
+    bootstrap: Bootstrap,
+    recording: Recording,
+    application: Weak<ApplicationSupervisor>,
+) {
     let mut epochs = BTreeMap::new();
     // Query the brokers round-robin, because an isolated broker has stale metadata.
     for broker in bootstrap.split(',').cycle() {
@@ -128,7 +145,12 @@ pub(super) async fn watch_leaders(bootstrap: Bootstrap, recording: Recording) {
                 if epochs.get(&partition) < Some(&found.leader_epoch) {
                     epochs.insert(partition.clone(), found.leader_epoch);
                     let (broker, epoch) = (found.leader_id, Some(found.leader_epoch));
-                    recording.record(Event::Leader { partition, broker, epoch });
+                    let unreachable = application.upgrade().is_some_and(|application| {
+                        [broker, Proxy::APPLICATION]
+                            .iter()
+                            .any(|it| application.proxy().network().is_isolated(it))
+                    });
+                    recording.record(Event::Leader { partition, broker, epoch, unreachable });
                 }
             }
         }

@@ -6,9 +6,8 @@ mod result;
 mod stalls;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::sync::{Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::{Context, Result, bail};
 use application_history::event::{Event, Expectations};
@@ -25,20 +24,16 @@ use super::operations::wait_until_healthy;
 use super::supervisor::{self, ApplicationSupervisor};
 use super::workload::{ClusterObservations, Repeat, Subject, Workload};
 use crate::client::{TopicSpec, ensure_topics};
-use crate::experiment::{DeliveryGuarantee, Experiment, Limits};
+use crate::experiment::{DeliveryGuarantee, Experiment, FaultKind, Limits};
 use crate::gap::FaultProgress;
 use crate::publisher::RunClock;
 
-/// The default of `application.timeout_s`. It exceeds the consumer session timeout (45 s) and
-/// librdkafka's request timeout (60 s).
-const DEFAULT_TIMEOUT_S: u32 = 90;
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the application must produce no output records before it is assumed to have finished.
 const QUIET_US: u64 = 2_000_000;
 /// How long the faults wait for an application that keeps starting new activities.
 const STEADY_TIMEOUT_US: u64 = 10_000_000;
-/// How long a wait is extended while a group rebalances: the default of `max.poll.interval.ms`.
-const REBALANCE_MAX: Duration = Duration::from_secs(300);
+/// The length at which a line of the application's output is cut in a reason.
+const QUOTE_CHARS_MAX: usize = 200;
 const NEVER_CONNECTED: &str = "never connected to the proxy; it must use the address in BOOTSTRAP_SERVERS or \
     {bootstrap}, or if its address is fixed, such as localhost:9092, add --set application.port=9092";
 
@@ -46,10 +41,9 @@ pub(super) struct ApplicationWorkload<'a> {
     repeat: Repeat<'a>,
     /// The directory for the application's output.
     directory: PathBuf,
-    timeout: Duration,
     clock: RunClock,
     recording: Recording,
-    supervisor: Option<ApplicationSupervisor>,
+    supervisor: Option<Arc<ApplicationSupervisor>>,
     input: Option<InputProducer>,
     leader_watcher: JoinSet<()>,
     /// Whether the application was still running at the first fault, once there was one.
@@ -72,6 +66,7 @@ impl<'a> ApplicationWorkload<'a> {
         let expected = Expectations {
             input,
             output,
+            expected_outputs: application.expected_outputs.clone(),
             allow,
             write_gap_ms,
             read_gap_ms,
@@ -81,7 +76,6 @@ impl<'a> ApplicationWorkload<'a> {
         Self {
             repeat,
             directory,
-            timeout: Duration::from_secs(application.timeout_s.unwrap_or(DEFAULT_TIMEOUT_S).into()),
             // These start together, so that their times can be compared.
             clock: RunClock::start(),
             recording: Recording::start(expected),
@@ -111,26 +105,35 @@ impl<'a> ApplicationWorkload<'a> {
             .context("the cluster was not healthy before the first fault")?;
         let proxy = self.start_proxy().await?;
         self.input = InputProducer::start(system.as_ref(), experiment, &self.recording).await?;
-        self.leader_watcher.spawn(watch_leaders(bootstrap.clone(), self.recording.clone()));
-        self.supervisor = Some(ApplicationSupervisor::start(
-            application.command.clone(),
+        let (recording, directory) = (self.recording.clone(), self.directory.clone());
+        let supervisor = ApplicationSupervisor::start(
+            application.clone(),
             proxy,
+            recording,
+            directory,
+            bootstrap.clone(),
+        )?;
+        self.leader_watcher.spawn(watch_leaders(
+            bootstrap,
             self.recording.clone(),
-            self.directory.clone(),
-            application.expire_sessions.then_some(bootstrap),
-        )?);
+            Arc::downgrade(&supervisor),
+        ));
+        self.supervisor = Some(supervisor);
         Ok(())
     }
 
     async fn start_proxy(&self) -> Result<Proxy> {
-        let Experiment { application, topology, .. } = self.repeat.experiment;
+        let Experiment { application, topology, faults, .. } = self.repeat.experiment;
         let mut brokers = self.repeat.system.server_ids();
         brokers.retain(|it| it.role == Role::Broker);
         let addresses = brokers
             .iter()
             .filter_map(|it| Some((it.id, self.repeat.system.endpoint(*it)?)))
             .collect();
-        let proxy = Proxy::start(&addresses, application.port, self.recording.clone()).await;
+        let instances = application.instance_count()
+            + faults.iter().filter(|it| it.act == FaultKind::Join).count();
+        let proxy =
+            Proxy::start(&addresses, instances, application.port, self.recording.clone()).await;
         let proxy = proxy.with_context(|| {
             format!("cannot start the proxy with application.port = {}", application.port)
         })?;
@@ -152,29 +155,44 @@ impl<'a> ApplicationWorkload<'a> {
 
     async fn wait_for_first_records(&self) -> Result<()> {
         let settings = &self.repeat.experiment.application;
-        let missing =
-            |it: &ApplicationProgress| match (it.has_fetched, !it.acknowledged_us.is_empty()) {
-                _ if !it.has_connected => Some(NEVER_CONNECTED),
-                (false, _) if settings.input.is_some() => Some("consumed no input"),
-                _ if settings
-                    .output
-                    .as_ref()
-                    .is_some_and(|name| !it.acknowledged_us.contains_key(name)) =>
-                {
-                    Some("produced no output")
-                }
-                (false, false) => {
-                    Some("produced and consumed no record; a consumer needs application.input")
-                }
-                _ => None,
-            };
-        let started = self.wait_for_progress(|it| missing(it).is_none()).await;
+        let missing = |it: &ApplicationProgress| match (
+            it.first_fetch_us.is_some(),
+            !it.acknowledged_us.is_empty(),
+        ) {
+            _ if !it.has_connected => Some(NEVER_CONNECTED),
+            (false, _) if settings.input.is_some() => Some("consumed no input"),
+            _ if settings
+                .output
+                .as_ref()
+                .is_some_and(|name| !it.acknowledged_us.contains_key(name)) =>
+            {
+                Some("produced no output")
+            }
+            (false, false) => {
+                Some("produced and consumed no record; a consumer needs application.input")
+            }
+            _ => None,
+        };
+        let started = self.wait_until(|it, _| missing(it).is_none()).await;
         started.with_context(|| {
             format!(
                 "the application {}",
                 self.recording.with_progress(|it| missing(it)).unwrap_or("started late")
             )
         })
+    }
+
+    async fn wait_for_all_instances(&self) -> Result<()> {
+        let count = self.repeat.experiment.application.instance_count();
+        let is_decided = |it: &ApplicationProgress, now_us| {
+            count == 1
+                || it.conflict().is_some()
+                || (0..count).all(|number| it.is_ready(number, now_us))
+        };
+        self.wait_until(is_decided).await.context("an instance did not take up its work")?;
+        self.recording
+            .with_progress(|it| it.conflict())
+            .map_or(Ok(()), |it| Err(anyhow::anyhow!(it)))
     }
 
     /// An activity that does not resume is a finding of the checker, and no error.
@@ -192,87 +210,89 @@ impl<'a> ApplicationWorkload<'a> {
     }
 
     async fn wait_for_all_records(&mut self, recovered_us: u64) -> Result<()> {
-        let has_resumed = |it: &ApplicationProgress| {
+        let has_resumed = |it: &ApplicationProgress, _| {
             it.is_alive() && !it.has_stopped_activity() && !it.has_write_in_flight(recovered_us)
         };
-        self.wait_for_progress(has_resumed).await.context(
+        self.wait_until(has_resumed).await.context(
             "the application did not resume producing, committing or consuming after the faults",
         )?;
-        let output = self.repeat.experiment.application.output.as_deref().unwrap_or_default();
-        let last_output_us =
-            |it: &ApplicationProgress| it.acknowledged_us.get(output).copied().unwrap_or(0);
-        let timeout_us = self.timeout.as_micros() as u64;
-        if let Some(input) = self.input.take() {
-            input.finish().await;
-            let finished_us = self.recording.now_us();
-            // An application that commits every so many records never commits the last ones.
-            let is_idle = |it: &ApplicationProgress| {
-                self.recording.now_us()
-                    > last_output_us(it).max(it.last_commit_us).max(finished_us) + timeout_us / 3
-            };
-            let consumed = self
-                .wait_for_progress(|it| {
-                    it.has_fetched_input() && (it.has_committed_input() || is_idle(it))
-                })
-                .await;
-            consumed.context("the application did not consume and commit all input; lower load.rate if it is slow")?;
+        let config = &self.repeat.experiment.application;
+        let outputs = || config.output.iter().chain(config.expected_outputs.keys());
+        let last_output_us = |it: &ApplicationProgress| {
+            outputs().filter_map(|topic| it.acknowledged_us.get(topic).copied()).max().unwrap_or(0)
+        };
+        let timeout_us = config.timeout().as_micros() as u64;
+        if self.input.is_some() {
+            // Ignore a timeout: the checker names the inputs that are not finished.
+            let _ = self.wait_until(|it, _| it.has_passed_faults()).await;
+            self.finish_input(last_output_us).await?;
         }
         // The application may have buffered records that the proxy has not seen yet, or be about to
         // retry failed ones.
         let caught_up_us = self.recording.now_us();
         let retries_end_us = caught_up_us + timeout_us / 2;
-        let is_finished = |it: &ApplicationProgress| {
+        let is_finished = |it: &ApplicationProgress, now_us| {
             let last_us = last_output_us(it).max(caught_up_us);
             let retry_us =
                 it.retry_deadline_us(recovered_us).map_or(0, |it| it.min(retries_end_us));
-            self.recording.now_us() > retry_us.max(last_us + QUIET_US)
+            now_us > retry_us.max(last_us + QUIET_US)
                 && !it.has_write_in_flight(last_us)
-                && !it.has_open_transaction(output)
+                && !outputs().any(|topic| it.has_open_transaction(topic))
                 && !it.has_stopped_activity()
         };
-        self.wait_for_progress(is_finished).await.context("the application did not finish writing")
+        self.wait_until(is_finished).await.context("the application did not finish writing")
     }
 
-    /// The time during which a group rebalances does not count towards the timeout.
-    async fn wait_for_progress(
-        &self,
-        is_done: impl Fn(&ApplicationProgress) -> bool,
+    /// Ends the input, and waits for as long as the application gets through more of it.
+    async fn finish_input(
+        &mut self,
+        last_output_us: impl Fn(&ApplicationProgress) -> u64,
     ) -> Result<()> {
-        let mut deadline = Instant::now() + self.timeout;
-        let latest = deadline + REBALANCE_MAX;
-        while !self.recording.with_progress(|it| is_done(it)) {
-            if self.exit_status().is_some() || self.recording.is_full() {
-                bail!("the recording has ended");
-            }
-            let polled = Instant::now();
-            if polled >= deadline.min(latest) {
-                bail!("waited for {} s (application.timeout_s)", self.timeout.as_secs());
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-            if self.recording.with_progress(|it| it.is_rebalancing(self.recording.now_us())) {
-                deadline += polled.elapsed();
-            }
+        let Some(input) = self.input.take() else { return Ok(()) };
+        input.finish().await;
+        let finished_us = self.recording.now_us();
+        let idle_us = self.repeat.experiment.application.timeout().as_micros() as u64 / 3;
+        // An application that commits every so many records never commits the last ones.
+        let has_finished = |it: &ApplicationProgress, now_us| {
+            let is_idle =
+                now_us > last_output_us(it).max(it.last_commit_us).max(finished_us) + idle_us;
+            it.has_fetched_input() && (it.has_committed_input() || is_idle)
+        };
+        while !self.recording.with_progress(|it| has_finished(it, self.recording.now_us())) {
+            let done = self.recording.with_progress(|it| it.inputs_done().min(it.input_count()));
+            let advanced = self.wait_until(|it, now_us| {
+                it.inputs_done().min(it.input_count()) > done || has_finished(it, now_us)
+            });
+            advanced.await.context("the application did not consume and commit all input; lower load.rate if it is slow")?;
         }
         Ok(())
     }
 
+    async fn wait_until(&self, is_done: impl Fn(&ApplicationProgress, u64) -> bool) -> Result<()> {
+        self.supervisor
+            .as_ref()
+            .context("the application is not running")?
+            .wait_until(is_done)
+            .await
+    }
+
     fn exit_status(&self) -> Option<std::process::ExitStatus> {
-        self.supervisor.as_ref()?.exit_status()
+        Some(self.supervisor.as_ref()?.exit()?.1)
     }
 
     /// Records why the application did not run to the end. Returns a failure if it crashed.
     fn record_early_end(&self, error: Option<anyhow::Error>) -> Option<String> {
-        let Some(status) = self.exit_status() else {
+        let Some((supervisor, (instance, status))) =
+            self.supervisor.as_ref().and_then(|it| Some((it, it.exit()?)))
+        else {
             error.into_iter().for_each(|it| self.recording.mark_incomplete(format!("{it:#}")));
             return None;
         };
         let has_met_fault = self.has_met_fault.get() == Some(&true);
         let when = if has_met_fault { "the end of the experiment" } else { "the first fault" };
-        let log = self.directory.join("application.log");
-        self.recording.mark_incomplete(format!(
-            "the application exited before {when} ({status}); see {}",
-            log.display()
-        ));
+        let output = refer_to(&supervisor.log_of(instance));
+        self.recording
+            .mark_incomplete(format!("the application exited before {when} ({status}){output}"));
         if !self.recording.with_progress(|it| it.has_connected) {
             self.recording.mark_incomplete(format!("the application {NEVER_CONNECTED}"));
         }
@@ -280,32 +300,42 @@ impl<'a> ApplicationWorkload<'a> {
             .then(|| "the application did not survive the faults".into())
     }
 
-    /// Returns a failure of the `verify` command.
-    async fn read_back_and_verify(&self) -> Result<Option<String>> {
+    /// Returns the exit status of the `verify` command.
+    async fn read_back_and_verify(&self) -> Result<Option<std::process::ExitStatus>> {
         let Repeat { system, experiment, on_progress, .. } = self.repeat;
         on_progress("reading back all records");
         application_history::read_back(&system.bootstrap()?, &self.recording)
             .await
             .context("cannot read the records back")?;
-        let line = experiment.application.verify.as_ref();
-        let Some(line) = line.filter(|_| self.has_met_fault.get() == Some(&true)) else {
+        let (config, log) = (&experiment.application, self.directory.join("verify.log"));
+        let Some(line) = config.verify.as_ref().filter(|_| self.has_met_fault.get() == Some(&true))
+        else {
             return Ok(None);
         };
         on_progress("running the verify command");
-        let process = supervisor::spawn_with_lab_env(
-            &["sh", "-c", line],
-            &system.bootstrap()?,
-            &self.directory,
-            "verify.log",
-        )?;
-        let status = process
-            .wait_or_kill(self.timeout)
-            .await
-            .context("the verify command did not end within application.timeout_s")?;
-        let log = self.directory.join("verify.log");
-        Ok((!status.success())
-            .then(|| format!("the verify command failed ({status}); see {}", log.display())))
+        let (count, list) =
+            (self.recording.with_progress(|it| it.input_count()), self.directory.join("inputs"));
+        if !list.exists() {
+            let keys = String::from_iter(
+                (0..count as u32).map(|it| format!("{}\n", config.input_number(it))),
+            );
+            util::atomic_file::write(&list, keys.as_bytes())
+                .with_context(|| format!("cannot write {}", list.display()))?;
+        }
+        let process =
+            supervisor::spawn_with_lab_env(&["sh", "-c", line], &system.bootstrap()?, 0, &log)?;
+        let status = process.wait_or_kill(config.timeout()).await;
+        status.map(Some).context("the verify command did not end within application.timeout_s")
     }
+}
+
+/// Quotes the last line of a command's output, and says where the rest is.
+fn refer_to(log: &Path) -> String {
+    let output = String::from_utf8_lossy(&std::fs::read(log).unwrap_or_default()).into_owned();
+    let last = output.lines().map(str::trim).rfind(|it| !it.is_empty());
+    let quote =
+        last.map(|it| format!(" with {:?}", String::from_iter(it.chars().take(QUOTE_CHARS_MAX))));
+    format!("{}; see {}", quote.unwrap_or_default(), log.display())
 }
 
 impl Workload for ApplicationWorkload<'_> {
@@ -316,15 +346,12 @@ impl Workload for ApplicationWorkload<'_> {
     async fn wait_until_steady(&mut self) -> Result<Subject> {
         self.start().await?;
         (self.repeat.on_progress)("waiting for the application");
+        self.wait_for_all_instances().await?;
         self.wait_for_first_records().await?;
-        let limit_us =
-            self.recording.now_us() + STEADY_TIMEOUT_US.min(self.timeout.as_micros() as u64 / 2);
-        let is_steady = |it: &ApplicationProgress| {
-            let now_us = self.recording.now_us();
-            now_us > limit_us || it.is_steady(now_us)
-        };
-        self.wait_for_progress(is_steady).await?;
         let Experiment { application, load, .. } = self.repeat.experiment;
+        let limit_us = self.recording.now_us()
+            + STEADY_TIMEOUT_US.min(application.timeout().as_micros() as u64 / 2);
+        self.wait_until(|it, now_us| now_us > limit_us || it.is_steady(now_us)).await?;
         let (topic, written, group, transactional_id) = self.recording.with_progress(|it| {
             let written = it.acknowledged_us.iter().max_by_key(|it| it.1).map(|it| it.0.clone());
             (
@@ -347,7 +374,7 @@ impl Workload for ApplicationWorkload<'_> {
         Ok(Subject { topic, measured_topic, group, transactional_id, setup })
     }
 
-    fn application(&self) -> Option<&ApplicationSupervisor> {
+    fn application(&self) -> Option<&Arc<ApplicationSupervisor>> {
         self.supervisor.as_ref()
     }
 
@@ -384,22 +411,28 @@ impl Workload for ApplicationWorkload<'_> {
             self.recording.mark_incomplete(format!("a fault had no effect: {why}"));
         }
         self.input = None;
-        let mut is_read_back = false;
+        let (mut is_read_back, mut verified) = (false, None);
         if let Some(supervisor) = self.supervisor.take() {
             (self.repeat.on_progress)("stopping the application");
             supervisor.stop().await;
             match self.read_back_and_verify().await {
-                Ok(failure) => {
-                    failures.extend(failure);
-                    is_read_back = true;
+                Ok(status) => {
+                    (is_read_back, verified) = (true, status.map(|it| it.success()));
+                    failures.extend(status.filter(|it| !it.success()).map(|it| {
+                        format!(
+                            "the verify command failed ({it}){}",
+                            refer_to(&self.directory.join("verify.log"))
+                        )
+                    }));
                 }
                 Err(error) => self.recording.mark_incomplete(format!("{error:#}")),
             }
         }
         let history = self.recording.finish();
         let faults = lock(&self.fault_progress);
-        let result =
+        let mut result =
             result::check(self.repeat, cluster, &faults, &history, failures, self.directory)?;
+        result.application.iter_mut().for_each(|it| it.verified = verified);
         Ok((RepeatResult { read_back: is_read_back, ..result }, SavedHistory::Application(history)))
     }
 }

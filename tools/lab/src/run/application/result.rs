@@ -79,6 +79,8 @@ pub(super) fn check(
             timeouts: conditions.timeouts,
             regions: conditions.regions,
             logs,
+            exits: records.exits,
+            verified: None,
         }),
         ..result
     })
