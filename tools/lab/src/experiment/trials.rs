@@ -10,6 +10,9 @@ use toml::{Table, Value, toml};
 
 /// How long the first run watches. It exceeds the default of `auto.commit.interval.ms`.
 const WATCH_S: f64 = 6.0;
+/// How long it watches at most, in order to see as many inputs as a trial may have.
+const WATCH_MAX_S: f64 = 75.0;
+const WATCH_INPUTS: usize = 400;
 /// The inputs per second and partition. The first run must get more inputs than any trial, which is
 /// compared with it. The faults are aimed, so they need few.
 const WATCH_RATE: u32 = 30;
@@ -75,6 +78,14 @@ impl Trial {
         Self::new("no-fault", "nothing fails", toml! { none = true at_s = WATCH_S })
     }
 
+    /// A longer first run, if one must tell which inputs get outputs and has had too few.
+    pub fn longer_watch(topics: &BTreeMap<String, TopicSummary>) -> Option<Self> {
+        let outputs = topics.values().filter_map(|it| it.written.as_ref().filter(|it| !it.traced));
+        let count = outputs.map(|it| it.outputs.len()).find(|it| (1..WATCH_INPUTS).contains(it))?;
+        let at_s = (2.0 * WATCH_S * WATCH_INPUTS as f64 / count as f64).min(WATCH_MAX_S).round();
+        Some(Self { faults: vec![toml! { none = true at_s = at_s }], ..Self::without_faults() })
+    }
+
     fn new(name: impl Into<String>, event: impl Into<String>, fault: Table) -> Self {
         Self { name: name.into(), event: event.into(), faults: vec![fault], ..Self::default() }
     }
@@ -104,9 +115,10 @@ impl Trial {
     }
 }
 
-/// `topics` is what the run without faults saw, in which the application took `startup_s` to become
+/// `topics` is what the run `first` saw, in which the application took `startup_s` to become
 /// steady. The quick trials come first.
 pub fn choose_trials(
+    first: &Trial,
     topics: &BTreeMap<String, TopicSummary>,
     startup_s: f64,
     options: &TrialOptions,
@@ -122,11 +134,12 @@ pub fn choose_trials(
     usage.written.truncate(TOPICS_MAX);
     // Each part must have shown that it recurs. Without an output, only the commits show processing.
     let is_traced = usage.written.iter().any(|it| it.1.has_tokens());
+    let watch_s = first.faults[0]["at_s"].as_float().unwrap_or(WATCH_S);
     let shown_s = topics.values().map(|it| {
         let period_ms = it.written.as_ref().and_then(|it| it.period_ms);
         let commit_ms =
             it.read.as_ref().and_then(|it| it.commit_interval_ms).filter(|_| !is_traced);
-        let first_s = WATCH_S + it.first_used_ms / 1000.0;
+        let first_s = watch_s + it.first_used_ms / 1000.0;
         first_s + period_ms.into_iter().chain(commit_ms).fold(0.0, f64::max) / 1000.0
     });
     let at_s = 1.0 + shown_s.fold(0.0, f64::max).min(DELAY_MAX_S).round();
@@ -388,7 +401,7 @@ mod tests {
         let topics =
             [("a".to_owned(), TopicSummary { written, read, ..Default::default() })].into();
         let options = TrialOptions { topics: vec!["a".into()], hang_s: 1, ..Default::default() };
-        let trials = choose_trials(&topics, 1.0, &options);
+        let trials = choose_trials(&Trial::without_faults(), &topics, 1.0, &options);
         for trial in trials.iter().chain([&Trial::without_faults()]) {
             let experiment = Experiment::parse(&trial.name, &trial.experiment_text(&options, true));
             assert!(!experiment.unwrap().application.expire_sessions);

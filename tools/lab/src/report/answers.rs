@@ -202,6 +202,7 @@ impl Evidence<'_> {
             Some(guarantee.to_owned()),
             loss.map(|it| format!("loses {}", it.amount())),
             duplicate.map(|it| format!("duplicates {}", it.amount())),
+            summaries.first().filter(|_| is_traced).and_then(|it| describe_outputs(it.1)),
             (!is_tested).then(|| "used too rarely to be tested".into()),
             self.describe_verification(is_write).filter(|_| is_result),
             first(&[FindingKind::Stopped]).map(|it| format!("stops when {}", it.event)),
@@ -235,5 +236,20 @@ impl Evidence<'_> {
             None if self.topics().iter().any(|it| self.is_traced(it)) => return None,
             None => "their processing is unknown without application.verify".into(),
         })
+    }
+}
+
+/// What a guarantee is relative to, if the run without faults had other than one record per input.
+fn describe_outputs(first: &TopicSummary) -> Option<String> {
+    let counts = || first.written.iter().flat_map(|it| &it.outputs).filter(|it| **it >= 0);
+    let (least, most) = counts().min().zip(counts().max())?;
+    match (least, most) {
+        (1, 1) => None,
+        (0, 1) => {
+            let filtered = counts().filter(|it| **it == 0).count();
+            Some(format!("filters {filtered} of {} inputs", counts().count()))
+        }
+        _ if least == most => Some(format!("writes {most} records per input")),
+        _ => Some(format!("writes {least} to {most} records per input")),
     }
 }

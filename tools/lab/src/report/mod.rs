@@ -17,6 +17,7 @@ mod merge;
 mod not_shown;
 mod page;
 mod replay;
+mod runs_table;
 mod single;
 mod suite;
 mod sweep;

@@ -58,10 +58,18 @@ impl TrialRunner<'_> {
         is_twice: bool,
         jobs: Option<usize>,
     ) -> Result<(Vec<Chosen>, Vec<Caveat>)> {
-        let (first, mut interrupts) = (Trial::without_faults(), ShutdownSignals::new()?);
+        let (mut first, mut interrupts) = (Trial::without_faults(), ShutdownSignals::new()?);
         let plan = self.prepare(&first, false)?;
         self.output.note("watching the application without faults");
-        let report = run_and_write_report(&plan, &mut interrupts, self.output).await?;
+        let mut report = run_and_write_report(&plan, &mut interrupts, self.output).await?;
+        let longer = applications(&report).find_map(|it| Trial::longer_watch(&it.topics));
+        if let Some(longer) = longer.filter(|_| !is_hopeless(&report)) {
+            self.output.note("watching for longer, to learn which inputs get outputs");
+            self.discard(&std::mem::replace(&mut first, longer))?;
+            report =
+                run_and_write_report(&self.prepare(&first, false)?, &mut interrupts, self.output)
+                    .await?;
+        }
         let Some((run, seen)) =
             report.runs.first().and_then(|it| Some((it, it.application.as_ref()?)))
         else {
@@ -69,7 +77,9 @@ impl TrialRunner<'_> {
         };
         let startup_s = (report.seconds / report.runs.len() as u64) as f64 - run.cost.seconds;
         let mut trials = Vec::from_iter(
-            choose_trials(&seen.topics, startup_s, self.options).into_iter().map(|it| (it, None)),
+            choose_trials(&first, &seen.topics, startup_s, self.options)
+                .into_iter()
+                .map(|it| (it, None)),
         );
         let (host, has_port) = (HostInfo::current(), plan.experiment.application.port != 0);
         let mut why_once = has_port.then(|| "it needs application.port".to_owned());
@@ -137,6 +147,12 @@ impl TrialRunner<'_> {
         )
     }
 
+    fn discard(&self, trial: &Trial) -> Result<()> {
+        let directory = self.directory.join(&trial.name);
+        std::fs::remove_dir_all(&directory)
+            .with_context(|| format!("cannot remove {}", directory.display()))
+    }
+
     /// Runs the trials that have no report. If `has_next`, gives up as soon as the application does
     /// not reach a fault, and returns why.
     async fn run_pending(
@@ -187,11 +203,7 @@ impl TrialRunner<'_> {
                     let reason =
                         unstarted.and_then(|it| it.incomplete.first()?.split("; see ").next());
                     clash.get_or_insert_with(|| reason.unwrap_or_default().to_owned());
-                    let directory = self.directory.join(&trial.name);
-                    let removed = std::fs::remove_dir_all(&directory);
-                    error = error.or(removed
-                        .with_context(|| format!("cannot remove {}", directory.display()))
-                        .err());
+                    error = error.or(self.discard(trial).err());
                 } else {
                     self.output.note(describe(trial, &report));
                     is_closed.set(is_closed.get() || has_stopped(&report));

@@ -45,7 +45,7 @@ impl<'h, 'a> OutputChecker<'_, 'h, 'a> {
             partitions.map(|it| self.check_partition(it, &expected, findings)).sum();
         if undecided > 0 && (is_compared || history.has_restarts()) {
             findings.mark_incomplete(match is_compared {
-                true => format!("the run without faults had too few inputs to tell what {topic} must get; lower load.rate"),
+                true => format!("the run without faults had too few inputs to tell what {topic} must get; check it with application.verify"),
                 false => format!(
                     "the inputs have different numbers of records in {topic}; name it in application.output if each \
                      must have one, or run `janus lab test`, which compares with a run without faults"

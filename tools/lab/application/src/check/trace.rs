@@ -100,9 +100,13 @@ pub(super) fn count_outputs(inputs: &[Input<'_, '_>]) -> Vec<i32> {
     let mut counts = vec![UNKNOWN; inputs.len()];
     for partition in inputs.chunk_by(|one, other| std::ptr::eq(one.source, other.source)) {
         let is_filtered = partition.iter().all(|it| it.outputs.is_empty());
-        for input in
-            partition.iter().filter(|it| !it.is_skipped() && (is_filtered || it.is_overtaken))
-        {
+        // An input that was fetched twice may have been processed twice.
+        let is_plain = |it: &&Input<'_, '_>| {
+            let fetches = it.source.deliveries[it.index].count;
+            (fetches == 1 || fetches > 1 && it.outputs.len() < 2)
+                && (is_filtered || it.is_overtaken)
+        };
+        for input in partition.iter().filter(is_plain) {
             let count = input.token.and_then(|it| counts.get_mut(it as usize));
             count.into_iter().for_each(|it| *it = input.outputs.len() as i32);
         }

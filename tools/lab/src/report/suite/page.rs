@@ -2,21 +2,17 @@
 
 use history::VerdictKind;
 use maud::{Markup, html};
-use util::words::{count_with_noun, plain_count_with_noun, with_thousands_separators};
+use util::words::{count_with_noun, plain_count_with_noun};
 
 use super::{BAND, ModeComparison, Significance, SuiteReport};
 use crate::experiment::TimeoutPreset;
-use crate::report::charts::{
-    NO_BREAK, Scale, format_duration, format_number, horizontal_line, plot_frame, plot_marker,
-    svg_text, vertical_line,
-};
-use crate::report::data::{RepeatSummary, Report};
+use crate::report::charts::{NO_BREAK, Scale, format_duration, format_number, svg_text};
 use crate::report::page::{
-    Cell, PageFrame, Row, caveats_section, copyable_command, definition_list, figure,
-    lead_paragraph, legend_entry, report_header, row_cells, section, table,
+    PageFrame, caveats_section, copyable_command, definition_list, lead_paragraph, legend_entry,
+    report_header, section,
 };
+use crate::report::runs_table;
 use crate::report::single::stall_label;
-use crate::run::cycle::IncompleteMetrics;
 
 impl SuiteReport {
     pub fn render_page(&self) -> String {
@@ -208,25 +204,6 @@ impl SuiteReport {
     fn render_paused_leader_stalls(&self) -> Markup {
         let Some(default) = self.delivered.first() else { return html! {} };
         let equal = self.experiments.iter().find(|it| it.experiment == default.experiment);
-        let rows = [("Default timeouts", Some(default)), ("In this run", equal)];
-        let rows: Vec<(&str, &ModeComparison)> =
-            rows.into_iter().filter_map(|(name, it)| Some((name, it?))).collect();
-        let most = rows.iter().map(|(_, it)| it.raft_ms.max(it.zookeeper_ms)).fold(1.0, f64::max);
-        let (scale, height) = (Scale::linear(0.0, most * 1.25), 52.0 * rows.len() as f64);
-        let inner = html! {
-            @for (value, label) in scale.ticks_ms() {
-                (vertical_line(&scale.position_percent(value), 0.0, height, "grid"))
-                (svg_text(&scale.position_percent(value), height + 16.0, label, "m", 0))
-            }
-            @for (index, (name, it)) in rows.iter().enumerate() {
-                @let y = 34.0 + 52.0 * index as f64;
-                @let (raft, zookeeper) = (format_duration(it.raft_ms), format_duration(it.zookeeper_ms));
-                (svg_text("0", y - 18.0, format!("{name}: raft {raft}, ZooKeeper {zookeeper}"), "ink halo", 0))
-                (horizontal_line(&scale.position_percent(it.raft_ms), &scale.position_percent(it.zookeeper_ms), y, "ci"))
-                g.raft { (plot_marker("raft", &scale.position_percent(it.raft_ms), y, "mark", &raft)) }
-                g.zk { (plot_marker("zk", &scale.position_percent(it.zookeeper_ms), y, "mark", &zookeeper)) }
-            }
-        };
         let mut finding = format!(
             "With default timeouts, an unresponsive leader stalls writes for {} with raft and {} \
              with ZooKeeper.",
@@ -238,46 +215,12 @@ impl SuiteReport {
                 (format_duration(equal.raft_ms), format_duration(equal.zookeeper_ms));
             finding += &format!(" In this run, the gaps were {raft} and {zookeeper}.");
         }
-        let title = "Write gap when a leader hangs";
-        let chart =
-            plot_frame(height, inner, &format!("{title}. {finding}"), "0 16px 26px 0", None);
-        let body = html! { (lead_paragraph(finding)) (figure(title, "median", chart)) };
-        section("timeouts", "Effect of timeouts", body)
+        section("timeouts", "Effect of timeouts", lead_paragraph(finding))
     }
 
     fn render_results_by_experiment(&self) -> Markup {
-        let head = ["Passed", "Acknowledged", "Lost", "Duplicated", "Reordered"];
-        let row = |report: &Report| -> Row {
-            let unobserved =
-                IncompleteMetrics::union(report.runs.iter().map(|run| &run.unobserved));
-            let sum = |field: &str, of: fn(&RepeatSummary) -> u64| {
-                unobserved.format_count(
-                    field,
-                    report.runs.iter().map(of).sum(),
-                    with_thousands_separators,
-                )
-            };
-            let values = [
-                format!(
-                    "{} of {}",
-                    report.count_with_verdict(VerdictKind::Pass),
-                    report.runs.len()
-                ),
-                sum("acknowledged", |run| run.acknowledged),
-                sum("lost", |run| run.checks.lost),
-                sum("duplicated", |run| run.checks.duplicated),
-                sum("reordered", |run| run.checks.reordered),
-            ];
-            let name =
-                html! { a href={ (report.experiment) "/report.html" } { (report.experiment) } };
-            (report.verdict == VerdictKind::Fail, row_cells(name, values.map(Cell::number)))
-        };
-        let rows: Vec<Row> = self.reports.iter().map(row).collect();
-        let body = html! {
-            (lead_paragraph("Select an experiment to open its full report."))
-            (table(&row_cells("Experiment", head.map(Cell::number)), &rows, None))
-        };
-        section("every", "Results by experiment", body)
+        let runs = self.reports.iter().map(|it| (it.experiment.clone(), it.experiment.clone(), it));
+        section("every", "Results by experiment", runs_table::render("Experiment", runs))
     }
 }
 

@@ -2,14 +2,14 @@
 
 use history::VerdictKind;
 use maud::{Markup, html};
-use util::words::{count_with_noun, list, plain_count_with_noun, with_thousands_separators};
+use util::words::{count_with_noun, list, plain_count_with_noun};
 
 use super::{Plot, Series, SweepPoint, SweepReport};
 use crate::report::page::{
     Cell, PageFrame, Row, caveats_section, copyable_command, definition_list, figure,
     lead_paragraph, legend_entry, report_header, row_cells, section, table,
 };
-use crate::run::cycle::IncompleteMetrics;
+use crate::report::runs_table;
 
 impl SweepReport {
     /// Renders the complete HTML report.
@@ -99,33 +99,10 @@ impl SweepReport {
     }
 
     fn render_results_by_value(&self) -> Markup {
-        let row = |(index, point): (usize, &SweepPoint)| -> Row {
-            let runs = &point.runs;
-            let unobserved = IncompleteMetrics::union(runs.iter().map(|run| &run.unobserved));
-            let passed = runs.iter().filter(|run| run.verdict == VerdictKind::Pass).count();
-            let values = [
-                point.verdict.to_string(),
-                format!("{passed} of {}", runs.len()),
-                unobserved.format_count(
-                    "acknowledged",
-                    runs.iter().map(|it| it.acknowledged).sum(),
-                    with_thousands_separators,
-                ),
-                unobserved.format_count(
-                    "lost",
-                    runs.iter().map(|it| it.checks.lost).sum(),
-                    with_thousands_separators,
-                ),
-            ];
-            let link = html! { a href={ (SweepPoint::directory_name(index, &point.value)) "/report.html" } { (point.label()) } };
-            (point.verdict == VerdictKind::Fail, row_cells(link, values.map(Cell::number)))
-        };
-        let rows: Vec<Row> = self.points.iter().enumerate().map(row).collect();
-        let head = ["Verdict", "Passed", "Acknowledged", "Lost"].map(Cell::number);
-        let body = html! {
-            (lead_paragraph("Select a value to open its full report."))
-            (table(&row_cells("Value", head), &rows, None))
-        };
-        section("every", "Results by value", body)
+        let runs = self.points.iter().zip(&self.reports).enumerate();
+        let runs = runs.map(|(index, (it, report))| {
+            (it.label(), SweepPoint::directory_name(index, &it.value), report)
+        });
+        section("every", "Results by value", runs_table::render("Value", runs))
     }
 }

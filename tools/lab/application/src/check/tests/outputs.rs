@@ -58,6 +58,6 @@ fn only_a_topic_with_tokens_counts_as_traced() {
     assert!(!written(&[77]).has_tokens());
     assert_eq!(
         (written(&[0, 2, 3]).traced, written(&[0, 2, 3]).outputs),
-        (false, vec![1, -1, 1, -1])
+        (false, vec![1, 0, 1, -1])
     );
 }
