@@ -148,6 +148,7 @@ async fn run(server: &ServerConfig) -> Result<(), FatalError> {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
+        recorder::record(recorder::Event::ShutdownRequested);
     };
     info!("Started controller {} on {endpoint}, listening on {bound}", settings.node_id());
     tokio::select! {

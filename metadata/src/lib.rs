@@ -44,7 +44,9 @@ pub mod target;
 
 pub use codec::BATCH_BYTES_MAX;
 pub use commit::{CommitError, ControllerEpoch, Offset, Position};
-pub use control::{Command, CommandResult, ControlError, ControllerSettings, decide, healing};
+pub use control::{
+    Command, CommandResult, ControlError, ControllerSettings, decide, effective_min_isr, healing,
+};
 pub use features::FeatureLevels;
 pub use fingerprint::Fingerprint;
 pub use image::ClusterImage;

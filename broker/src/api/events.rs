@@ -20,7 +20,7 @@ pub(super) async fn read_controller_events(
         cluster_id: context.broker.options.cluster_id.to_string(),
         process: request.process.cast_unsigned(),
         after: request.after.cast_unsigned(),
-        history_age_max_us: None,
+        ..Default::default()
     };
     match tokio::time::timeout(TIMEOUT, controller.read_events(request)).await {
         Ok(Ok(reply)) => {

@@ -22,6 +22,7 @@ pub(super) fn record_leader_and_isr_changes(
     let (mut partitions, mut leading, mut traced) = (0, 0, 0);
     for record in records {
         if let Record::Broker(after) = record {
+            record_own_fencing(broker, known, after);
             record_fenced_peer(broker, known, after);
         }
         let Record::Partition(after) = record else { continue };
@@ -37,6 +38,13 @@ pub(super) fn record_leader_and_isr_changes(
     }
     let omitted = leading - traced;
     (partitions > 0).then_some(Event::MetadataApplied { position, partitions, leading, omitted })
+}
+
+fn record_own_fencing(broker: &Broker, known: &ClusterImage, after: &metadata::Broker) {
+    let was_fenced = known.brokers.get(&after.id).map(|it| it.fenced);
+    if after.id == broker.options.id && was_fenced != Some(after.fenced) {
+        record(Event::FencingLearned { is_fenced: after.fenced });
+    }
 }
 
 /// Under load, a broker's last fetch shows when it failed more exactly than its last heartbeat.

@@ -12,8 +12,28 @@ impl Display for Event {
         let vote = |pre_vote: &bool| if *pre_vote { "pre-vote" } else { "vote" };
         match self {
             Self::Started => write!(f, "started"),
+            Self::ShutdownRequested => write!(f, "began to shut down"),
             Self::Resumed => write!(f, "was resumed"),
             Self::Exited => write!(f, "exited"),
+            Self::WasPaused { paused_ms } => write!(f, "ran again after a pause of {paused_ms} ms"),
+            Self::VoteReceived { voter, term, granted } => {
+                let verb = if *granted { "received" } else { "was denied" };
+                write!(f, "{verb} the vote of controller {voter} in term {term}")
+            }
+            Self::ControllerFollowed { controller, .. } => {
+                write!(f, "began to follow controller {controller}")
+            }
+            Self::PartitionsUnavailable { leaderless: 0, under_min_isr: 0, .. } => {
+                write!(f, "had a leader and enough in-sync replicas for every partition")
+            }
+            Self::PartitionsUnavailable { leaderless, under_min_isr, .. } => write!(
+                f,
+                "had {} without a leader, and {under_min_isr} with too few in-sync replicas",
+                pluralize(*leaderless, "partition")
+            ),
+            Self::FencingLearned { is_fenced } => {
+                write!(f, "learned that it is {}", if *is_fenced { "fenced" } else { "unfenced" })
+            }
             Self::Repaired => write!(f, "had its network or disk back"),
             Self::ZookeeperDisconnected { .. } => write!(f, "lost its connection to ZooKeeper"),
             Self::ZookeeperReconnected => {
@@ -52,7 +72,7 @@ impl Display for Event {
             Self::Resigned { epoch, cause } => {
                 write!(f, "stopped serving in epoch {epoch}: {cause}")
             }
-            Self::SwitchStep { generation, step } => {
+            Self::SwitchStep { generation, step, .. } => {
                 write!(f, "reached the step '{step}' of the switch to generation {generation}")
             }
             Self::Heartbeat { broker } => write!(f, "received a heartbeat from broker {broker}"),

@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+/// A commit that takes this long is an outage of the metadata store.
+pub const SLOW_COMMIT_US: u64 = 250_000;
+
 /// The epoch of an active controller.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Epoch {
@@ -184,10 +187,16 @@ pub enum CommitCause {
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
     Started,
+    /// A controller received the signal to stop.
+    ShutdownRequested,
     /// A paused process was resumed. Only the lab (the fault injection tool) records this event.
     Resumed,
     /// The process was killed or stopped. Only the lab records this event.
     Exited,
+    /// The process did not run for the last `paused_ms`, as after SIGSTOP or on a stalled machine.
+    WasPaused {
+        paused_ms: u64,
+    },
     /// A network partition or a disk fault has ended. Only the lab records this event.
     Repaired,
 
@@ -219,8 +228,19 @@ pub enum Event {
         pre_vote: bool,
         granted: bool,
     },
+    /// A candidate received the response to its request for a vote.
+    VoteReceived {
+        voter: i32,
+        term: u64,
+        granted: bool,
+    },
     ControllerZnodeCreated {
         term: u64,
+    },
+    /// A standby controller has learned which controller leads.
+    ControllerFollowed {
+        controller: i32,
+        epoch: Epoch,
     },
     /// A standby controller has concluded that the active controller is no longer active.
     ControllerLost {
@@ -242,9 +262,12 @@ pub enum Event {
         #[serde(default)]
         cause: ResignationCause,
     },
+    /// `to` is the mode of the target store: `raft` or `zookeeper`.
     SwitchStep {
         generation: u32,
         step: String,
+        #[serde(default)]
+        to: Option<String>,
     },
 
     Heartbeat {
@@ -284,8 +307,19 @@ pub enum Event {
         to: Option<i32>,
         partitions: usize,
     },
+    /// How many partitions cannot be written to from `position` on. It is recorded when a controller
+    /// has loaded the metadata, and whenever a count changes.
+    PartitionsUnavailable {
+        position: MetadataPosition,
+        leaderless: usize,
+        under_min_isr: usize,
+    },
 
     ControllerConnected,
+    /// This broker has learned that it is fenced, or no longer is.
+    FencingLearned {
+        is_fenced: bool,
+    },
     /// `silent_ms` is the time since the controller last sent anything.
     ControllerDisconnected {
         reason: String,
@@ -392,13 +426,24 @@ impl Event {
             Self::VoteRequested { pre_vote: true, .. } | Self::Voted { pre_vote: true, .. } => {
                 EventCategory::Routine
             }
-            Self::Committed { causes, changes_brokers: false, .. }
-                if causes.iter().all(|it| *it == CommitCause::Other) =>
+            Self::Committed { causes, changes_brokers: false, commit_us, .. }
+                if *commit_us < SLOW_COMMIT_US
+                    && causes.iter().all(|it| *it == CommitCause::Other) =>
             {
                 EventCategory::Routine
             }
             _ if self.partition().is_some() => EventCategory::Partition,
             _ => EventCategory::Cluster,
+        }
+    }
+
+    /// Whether the event is rare only as long as the machine and the store are fast.
+    pub(crate) fn is_stall(&self) -> bool {
+        match self {
+            Self::Committed { causes, changes_brokers: false, commit_us, .. } => {
+                SLOW_COMMIT_US <= *commit_us && causes.iter().all(|it| *it == CommitCause::Other)
+            }
+            _ => matches!(self, Self::WasPaused { .. }),
         }
     }
 
@@ -412,6 +457,8 @@ impl Event {
                 | Self::Voted { pre_vote: false, .. }
                 | Self::BrokerFenced { .. }
                 | Self::BrokerUnfenced { .. }
+                | Self::FencingLearned { .. }
+                | Self::ControllerFollowed { .. }
                 | Self::Elected { .. }
                 | Self::ServingAgain { .. }
                 | Self::Resigned { .. }

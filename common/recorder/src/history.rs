@@ -8,6 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::Event;
 use crate::log::TimestampedEvent;
+use crate::store::StoreEvent;
+use crate::store_log::{Entry, Source};
+
+/// How many store events from before the requested time are returned, to show the store's state then.
+const EARLIER_STORE_EVENTS: usize = 24;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -28,12 +33,12 @@ impl fmt::Display for Server {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct AgedEvent {
+pub struct AgedEvent<E = Event> {
     /// The time from the event until the history was read. It is negative if the wall clock was set
     /// back by more than that.
     pub age_us: i64,
     #[serde(flatten)]
-    pub event: Event,
+    pub event: E,
 }
 
 /// The events of one process, oldest first.
@@ -44,6 +49,9 @@ pub struct ProcessHistory {
     /// Whether earlier events of the process were discarded.
     pub is_truncated: bool,
     pub events: Vec<AgedEvent>,
+    /// The events of a running controller's metadata store.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub store: Vec<AgedEvent<StoreEvent>>,
 }
 
 impl ProcessHistory {
@@ -65,7 +73,26 @@ impl ProcessHistory {
             is_truncated: first.is_some_and(|it| it.event != Event::Started && is_wanted(&it)),
             // Keep what says who led, however old it is.
             events: entries.map(aged).filter(|it| is_wanted(it) || it.event.sets_role()).collect(),
+            store: Vec::new(),
         }
+    }
+
+    /// Adds the store events of the last `age_max_us`, and the earlier ones that give their context.
+    pub(crate) fn add_store_events(&mut self, entries: &[Entry], uptime_us: u64, age_max_us: u64) {
+        let age_us = |it: &Entry| uptime_us.saturating_sub(it.uptime_us);
+        let first = entries.partition_point(|it| age_max_us < age_us(it));
+        let (earlier, wanted) = entries.split_at(first.saturating_sub(EARLIER_STORE_EVENTS));
+        let mut kinds = Vec::new();
+        let lasting = Vec::from_iter(earlier.iter().rev().filter(|it| {
+            let Source::Ready(event) = &it.source else { return false };
+            let kind = std::mem::discriminant(&**event);
+            let is_newest = event.is_lasting() && !kinds.contains(&kind);
+            kinds.extend(is_newest.then_some(kind));
+            is_newest
+        }));
+        let aged =
+            |it: &Entry| AgedEvent { age_us: age_us(it).cast_signed(), event: it.source.build() };
+        self.store = lasting.into_iter().rev().chain(wanted).map(aged).collect();
     }
 }
 

@@ -1,34 +1,44 @@
 //! The flight recorder: a bounded log of the events that make up a failover.
 //!
 //! `event` has the types and `describe` their sentences. `log` keeps the newest events in memory,
-//! and `journal` the rare ones in a file. Like logging, the recorder is global to a process. Nothing
-//! is recorded per record or per fetch.
+//! and `journal` the rare ones in a file. `store` and `store_log` are the same for what the metadata
+//! store writes. Like logging, the recorder is global to a process. Nothing is recorded per record or
+//! per fetch.
 
 mod describe;
 mod event;
 mod history;
 mod journal;
 mod log;
+mod store;
+mod store_log;
 
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{LazyLock, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock};
 use std::thread::{self, Thread};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use util::clock::unix_time;
 use util::locks;
 
 pub use event::{
     BrokerFailure, CommitCause, ElectionTrigger, EnsembleState, Epoch, Event, EventCategory,
-    LeaderState, MetadataPosition, PartitionId, ResignationCause,
+    LeaderState, MetadataPosition, PartitionId, ResignationCause, SLOW_COMMIT_US,
 };
 pub use history::{AgedEvent, ClusterHistory, ProcessHistory, Server, ServerHistory};
-pub use log::{Cursor, EventPage, ReplicaSample, TimestampedEvent};
+pub use log::{Cursor, EventPage, ReplicaSample, TimestampedEvent, TimestampedStoreEvent};
+pub use store::{EntryContent, StoreEvent, Znode, ZnodeChange, ZnodeOperation};
 
 use journal::{Journal, JournalEntry};
 use log::EventLog;
+use store_log::Source;
+
+/// How often the journal's thread wakes up to notice that the process was paused.
+const TICK: Duration = Duration::from_millis(100);
+/// A tick that is late by this much shows a pause.
+const LATE_MIN: Duration = Duration::from_millis(150);
 
 static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
 static LOG: LazyLock<Mutex<EventLog>> = LazyLock::new(|| Mutex::new(EventLog::new(unix_us())));
@@ -47,14 +57,50 @@ pub fn record(event: Event) {
     }
 }
 
+/// Records that the metadata store changes now.
+pub fn record_store(event: StoreEvent) {
+    let source = Source::Ready(Arc::new(event));
+    lock_event_log().push_store(uptime_us(), source);
+}
+
+/// Like [`record_store`], for an event that is costly to build. Each read calls `build`.
+pub fn record_store_lazily(build: impl Fn() -> StoreEvent + Send + Sync + 'static) {
+    let source = Source::Deferred(Arc::new(build));
+    lock_event_log().push_store(uptime_us(), source);
+}
+
+/// Keeps the store events around this moment for longer, as a cluster event does.
+pub fn keep_store_events() {
+    lock_event_log().store.mark();
+}
+
+/// Like [`read`], with the events of the metadata store.
+pub fn read_with_store(after: Cursor, scopes: &[EventCategory]) -> EventPage {
+    let (page, entries) = read_with_store_entries(after, scopes);
+    let store = entries
+        .iter()
+        .map(|it| TimestampedStoreEvent { uptime_us: it.uptime_us, event: it.source.build() });
+    EventPage { store: store.collect(), ..page }
+}
+
+fn read_with_store_entries(
+    after: Cursor,
+    scopes: &[EventCategory],
+) -> (EventPage, Vec<store_log::Entry>) {
+    let log = lock_event_log();
+    (log.read(after, scopes, uptime_us()), log.read_store(after))
+}
+
 /// Returns the recorded events after the cursor `after` whose class is in `scopes`, oldest first.
 pub fn read(after: Cursor, scopes: &[EventCategory]) -> EventPage {
     lock_event_log().read(after, scopes, uptime_us())
 }
 
 /// Returns the cluster events of the last `age_max_us`, of earlier processes and of this one.
-pub fn history(age_max_us: u64) -> Vec<ProcessHistory> {
-    let (now_us, page) = (unix_us(), read(Cursor::default(), &[EventCategory::Cluster]));
+/// Store events name topics, so they are returned only to a caller that asks for them.
+pub fn history(age_max_us: u64, has_store_events: bool) -> Vec<ProcessHistory> {
+    let now_us = unix_us();
+    let (page, store) = read_with_store_entries(Cursor::default(), &[EventCategory::Cluster]);
     let earlier = EARLIER.get().map_or(&[][..], Vec::as_slice);
     let earlier = earlier.chunk_by(|one, other| one.process == other.process).map(|entries| {
         let last = &entries[entries.len() - 1].entry;
@@ -62,8 +108,11 @@ pub fn history(age_max_us: u64) -> Vec<ProcessHistory> {
         let uptime_us = uptime_us.saturating_add_unsigned(last.uptime_us);
         ProcessHistory::new(entries.iter().map(|it| &it.entry), false, uptime_us, age_max_us)
     });
-    let own =
+    let mut own =
         ProcessHistory::new(page.events.iter(), true, page.uptime_us.cast_signed(), age_max_us);
+    if has_store_events {
+        own.add_store_events(&store, page.uptime_us, age_max_us);
+    }
     earlier.chain([own]).collect()
 }
 
@@ -88,7 +137,13 @@ pub fn open_journal(directory: &Path) -> io::Result<()> {
 fn write_journal(mut journal: Journal) {
     let mut cursor = Cursor::default();
     loop {
-        thread::park();
+        let parked = Instant::now();
+        thread::park_timeout(TICK);
+        if parked.elapsed() > TICK + LATE_MIN {
+            // The pause began at some time during the tick.
+            let paused_ms = (parked.elapsed() - TICK / 2).as_millis() as u64;
+            record(Event::WasPaused { paused_ms });
+        }
         let page = read(cursor, &[EventCategory::Cluster]);
         cursor = page.next;
         for entry in page.events {

@@ -6,10 +6,16 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use crate::event::{Event, EventCategory};
+use crate::store::StoreEvent;
+use crate::store_log::{self, Source, StoreLog};
 
 /// The maximum number of events in each ring buffer, except that of cluster events.
 const EVENTS_MAX: usize = 1024;
 const CLUSTER_EVENTS_MAX: usize = 4096;
+/// After a burst of this many stalls, one per interval counts as a cluster event and the others as
+/// routine. Otherwise an overloaded server would soon evict its failovers.
+const STALL_BURST: u64 = 30;
+const STALL_INTERVAL_US: u64 = 600_000_000;
 
 /// A reader's position in the event log. If the cursor was issued by another server process, for
 /// example before a restart, reading starts at the oldest event.
@@ -31,6 +37,13 @@ pub struct TimestampedEvent {
     pub event: Event,
 }
 
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TimestampedStoreEvent {
+    pub uptime_us: u64,
+    #[serde(flatten)]
+    pub event: StoreEvent,
+}
+
 /// The result of one read of the event log.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct EventPage {
@@ -45,6 +58,9 @@ pub struct EventPage {
     /// named no topic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaSample>,
+    /// The events of a controller's metadata store.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub store: Vec<TimestampedStoreEvent>,
 }
 
 /// The state of a replica at the time when the event log was read.
@@ -67,15 +83,46 @@ struct Ring {
 pub(crate) struct EventLog {
     end: Cursor,
     rings: [Ring; EventCategory::ALL.len()],
+    /// When a whole burst of stalls is allowed again.
+    stalls_repaid_us: u64,
+    pub(crate) store: StoreLog,
 }
 
 impl EventLog {
     pub(crate) fn new(process: u64) -> Self {
-        Self { end: Cursor { process, after: 0 }, rings: Default::default() }
+        Self {
+            end: Cursor { process, after: 0 },
+            rings: Default::default(),
+            stalls_repaid_us: 0,
+            store: Default::default(),
+        }
+    }
+
+    pub(crate) fn push_store(&mut self, uptime_us: u64, source: Source) {
+        if matches!(&source, Source::Ready(event) if event.is_lasting()) {
+            self.store.mark();
+        }
+        self.end.after += 1;
+        self.store.push(store_log::Entry { sequence: self.end.after, uptime_us, source });
+    }
+
+    pub(crate) fn read_store(&self, cursor: Cursor) -> Vec<store_log::Entry> {
+        self.store.read(if cursor.process == self.end.process { cursor.after } else { 0 })
     }
 
     pub(crate) fn push(&mut self, uptime_us: u64, unix_us: u64, event: Event) {
-        let (scope, is_rare) = (event.scope(), event.scope() == EventCategory::Cluster);
+        let mut scope = event.scope();
+        if event.is_stall() {
+            let repaid_us = self.stalls_repaid_us.max(uptime_us) + STALL_INTERVAL_US;
+            match repaid_us - uptime_us <= STALL_BURST * STALL_INTERVAL_US {
+                true => self.stalls_repaid_us = repaid_us,
+                false => scope = EventCategory::Routine,
+            }
+        }
+        let is_rare = scope == EventCategory::Cluster;
+        if is_rare {
+            self.store.mark();
+        }
         let ring = &mut self.rings[scope as usize];
         if ring.entries.len() == if is_rare { CLUSTER_EVENTS_MAX } else { EVENTS_MAX }
             && let Some(oldest) = ring.entries.pop_front()
@@ -126,6 +173,15 @@ mod tests {
         log.push(0, 0, Event::BrokerFenced { broker: 1 });
         let next = log.read(page.next, &EventCategory::ALL, 0);
         assert_eq!((next.events.len(), next.overflowed), (1, false));
+    }
+
+    #[test]
+    fn a_day_of_stalls_evicts_no_failover() {
+        let mut log = EventLog::new(7);
+        log.push(0, 0, Event::BrokerFenced { broker: 1 });
+        (0..86_400).for_each(|s| log.push(s * 1_000_000, 0, Event::WasPaused { paused_ms: 300 }));
+        let page = log.read(Cursor::default(), &[EventCategory::Cluster], 0);
+        assert_eq!((page.events.len(), page.overflowed), (1 + 30 + 143, false));
     }
 
     #[test]

@@ -200,7 +200,7 @@ async fn recorded_events(State(site): State<HandlerState>, uri: Uri) -> Response
     let Some(query) = events::RecorderQuery::parse(uri.query().unwrap_or_default()) else {
         return (StatusCode::BAD_REQUEST, events::RecorderQuery::USAGE).into_response();
     };
-    let mut page = recorder::read(query.cursor, &EventCategory::ALL);
+    let mut page = recorder::read_with_store(query.cursor, &EventCategory::ALL);
     page.replicas = query.topic.map(|it| site.observed.sample_replicas(it)).unwrap_or_default();
     json_response(serde_json::to_string(&page).expect("plain data is valid JSON"))
 }

@@ -168,13 +168,18 @@ impl ActiveControllerDriver {
         leadership: &mut watch::Receiver<Leadership>,
         fenced: Option<ControllerEpoch>,
     ) -> Option<ControllerEpoch> {
-        let mut followed = None;
+        let (mut followed, mut recorded) = (None, None);
         loop {
             let Leadership { epoch, leader } = *leadership.borrow_and_update();
             if let Some(gone) = followed.filter(|_| leader != followed) {
                 record(Event::ControllerLost { controller: gone });
             }
             followed = leader;
+            let other = leader.filter(|it| *it != self.options.me.id).map(|it| (it, epoch));
+            if let Some((controller, _)) = other.filter(|_| other != recorded) {
+                record(Event::ControllerFollowed { controller, epoch: epoch.into() });
+            }
+            recorded = other;
             if leader == Some(self.options.me.id) && Some(epoch) != fenced {
                 while self.requests.try_recv().is_ok() || self.urgent.try_recv().is_ok() {}
                 return Some(epoch);

@@ -47,7 +47,8 @@ pub(crate) fn read(controller_id: i32, request: &grpc::ReadEventsRequest) -> grp
     let cursor = Cursor { process: request.process, after: request.after };
     let (field, json) = match request.history_age_max_us {
         Some(age_max_us) => {
-            (&mut reply.history, serde_json::to_vec(&recorder::history(age_max_us)))
+            let history = recorder::history(age_max_us, request.has_store_events);
+            (&mut reply.history, serde_json::to_vec(&history))
         }
         None => (
             &mut reply.page,

@@ -19,6 +19,7 @@
 
 pub mod access;
 mod adoption;
+mod availability;
 pub mod batch;
 pub mod broker_ports;
 mod can_stop;

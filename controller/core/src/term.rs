@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 use util::clock::now_ms;
 
+use crate::availability::AvailabilityRecorder;
 use crate::batch::{
     BATCH_COMMANDS_MAX, CommandRequest, DecidedBatch, PendingCommit, RemainingRecords,
 };
@@ -149,6 +150,7 @@ pub(crate) struct ActiveControllerTerm<'a> {
     leaderless_at: Instant,
     healing: HealingDriver,
     freeze: MetadataWriteFreeze,
+    availability: Arc<AvailabilityRecorder>,
 }
 
 impl<'a> ActiveControllerTerm<'a> {
@@ -190,7 +192,9 @@ impl<'a> ActiveControllerTerm<'a> {
         );
         driver.ports.update_brokers(&committed.image);
         driver.publication.publish(committed.clone(), None);
+        let min_isr = driver.options.defaults.min_insync_replicas;
         let mut term = Self {
+            availability: AvailabilityRecorder::begin(min_isr, committed.clone()),
             driver,
             committed,
             start,
@@ -323,7 +327,7 @@ impl<'a> ActiveControllerTerm<'a> {
             return error.into();
         }
         switch.lock_status().queued = self.queue.len() + requests.len();
-        SwitchPhase::Left.log_reached(mode.generation);
+        SwitchPhase::Left.log_reached(mode.generation, &mode.serves);
         switch.set_commit_state(SwitchCommitState::Left(mode.clone()));
         StepDownReason::Left(mode)
     }
@@ -463,8 +467,12 @@ impl<'a> ActiveControllerTerm<'a> {
         metrics.records.add(records as u64);
         // Update the leader election metrics in a separate task. Counting the elections is slow
         // after a broker failure, and must not delay sending the new leaders to the brokers.
-        let (counting, from, to) = (metrics.clone(), before.clone(), self.committed.image.clone());
-        tokio::spawn(async move { counting.record_elections_and_fences(&from, &to) });
+        let (counting, from, to) = (metrics.clone(), before.clone(), self.committed.clone());
+        let availability = self.availability.clone();
+        tokio::spawn(async move {
+            counting.record_elections_and_fences(&from, &to.image);
+            availability.update(to);
+        });
         let timing = format_args!(
             "Decided {records} records in {deciding:.1?}, committed them at offset {offset} in \
              {committing:.1?}"

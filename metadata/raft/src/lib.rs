@@ -63,6 +63,7 @@ mod messages;
 mod peer;
 mod precondition;
 mod quorum;
+mod recording;
 mod rocks;
 mod routes;
 mod sender;

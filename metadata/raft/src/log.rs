@@ -14,11 +14,15 @@ use openraft::{OptionalSend, RaftLogReader};
 
 use crate::database::Database;
 use crate::format;
+use crate::recording::LogRecorder;
 use crate::types::{Entry, LogId, TypeConfig, Vote, decode, encode};
 
 const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
+
+/// How many of the entries on disk the flight recorder gets at startup.
+const RECORDED_AT_START: u64 = 8;
 
 /// The maximum size of the encoded entries that one read returns, unless a single entry is larger.
 pub(crate) const READ_BYTES_MAX: usize = 1 << 20;
@@ -27,11 +31,22 @@ pub(crate) const READ_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     database: Database,
+    recorder: Option<LogRecorder>,
 }
 
 impl LogStore {
     pub(crate) fn new(database: Database) -> Self {
-        Self { database }
+        Self { database, recorder: None }
+    }
+
+    /// Reports the vote and the last entries to the flight recorder, and from now on every change.
+    pub(crate) async fn with_recorder(mut self, recorder: LogRecorder) -> io::Result<Self> {
+        self.read_vote().await?.inspect(|it| recorder.voted(it));
+        let end = self.get_log_state().await?.last_log_id.map_or(0, |it| it.index + 1);
+        let last = self.read(end.saturating_sub(RECORDED_AT_START), end, usize::MAX);
+        last.iter().flatten().for_each(|it| recorder.appended(it));
+        self.read_committed().await?.inspect(|it| recorder.committed(*it));
+        Ok(Self { recorder: Some(recorder), ..self })
     }
 
     /// Reads the entries in `from..to`, up to `bytes_max` encoded bytes. The first entry is
@@ -145,12 +160,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.database.put(VOTE, &format::Vote::from(*vote))?;
+        self.recorder.inspect(|it| it.voted(vote));
         self.database.wait_until_flushed().await
     }
 
     /// Saves the commit position without a sync. A controller that restarts with an older value
     /// replays less of the log before the leader contacts it, which is harmless.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        self.recorder.zip(committed).inspect(|(it, id)| it.committed(*id));
         self.database.put(COMMITTED, &committed.map(format::LogId::from))
     }
 
@@ -165,6 +182,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let entries = entries
             .into_iter()
+            .inspect(|entry| self.recorder.iter().for_each(|it| it.appended(entry)))
             .map(|entry| (entry.log_id.index, encode(&format::Entry::from(entry))));
         self.database.storage.append(entries.collect())?;
         self.database.on_flushed(Box::new(move |result| flushed.io_completed(result))).await
@@ -172,6 +190,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.index + 1);
+        self.recorder.inspect(|it| it.truncated(from));
         self.database.storage.remove_entries_and_put(from..u64::MAX, None)
     }
 

@@ -91,6 +91,7 @@ impl State {
         {
             return ApplyResult::Fenced(current);
         }
+        crate::recording::keep_events_if_notable(records);
         self.epoch = epoch;
         self.offset = log_id.index;
         records.iter().for_each(|record| self.image.apply(record));

@@ -245,6 +245,7 @@ impl NetVote<TypeConfig> for Peer {
             (self.client()?, self.frame(&messages::VoteRequest::from(request)));
         let response: VoteResponse<TypeConfig> =
             self.await_and_decode_reply(client.vote(frame)).await.map(VoteReply::into)?;
+        record(Event::VoteReceived { voter, term, granted: response.vote_granted });
         if response.vote_granted {
             self.links.lease.send_modify(|it| it.on_vote_granted(self.target, Instant::now()));
         }

@@ -37,6 +37,7 @@ use crate::leadership::{LeadershipPublisher, RaftStatus};
 use crate::log::{LogStore, READ_BYTES_MAX};
 use crate::machine::{SharedState, State, StateMachine};
 use crate::peer::PeerFactory;
+use crate::recording::LogRecorder;
 use crate::rocks::Rocks;
 use crate::sender::RequestInterceptor;
 use crate::service::RaftService;
@@ -125,7 +126,10 @@ impl RaftStore {
         }
         let blocking_work = storage.blocking_work();
         let (database, newest) = open_verified(storage, &config).await?;
-        let log = LogStore::new(database.clone());
+        let log = LogStore::new(database.clone())
+            .with_recorder(LogRecorder { generation: config.generation })
+            .await
+            .map_err(read_error_to_open_error)?;
         let machine = StateMachine::new(directory.clone(), newest, blocking_work);
         let state = machine.state();
         let role = Role::Controller;

@@ -39,7 +39,7 @@ pub use self::features::{
 pub use self::mirror::{MirrorChange, MirrorCommand, MirrorLeader, check_mirror_name};
 pub use self::precondition::check_disruption;
 use self::state::CommandContext;
-pub use self::state::ControllerSettings;
+pub use self::state::{ControllerSettings, effective_min_isr};
 pub use self::topic::check_name as check_topic_name;
 use crate::features::DATA_SAFETY;
 use crate::{

@@ -64,12 +64,8 @@ pub(super) struct CommandContext<'a> {
 }
 
 impl<'a> CommandContext<'a> {
-    /// `min.insync.replicas` of a partition's topic, capped at the number of replicas.
     pub(super) fn min_insync_replicas(self, partition: &Partition) -> usize {
-        let value = self.topic_config_or_cluster_default(&partition.id.topic, MIN_INSYNC_REPLICAS);
-        let value = value.and_then(|it| it.trim().parse::<i32>().ok());
-        let configured = usize::try_from(value.unwrap_or(self.defaults.min_insync_replicas));
-        configured.unwrap_or(0).min(partition.replicas.len())
+        effective_min_isr(self.image, partition, self.defaults.min_insync_replicas)
     }
 
     /// Whether the committed records would still be on `min.insync.replicas` replicas without
@@ -87,7 +83,7 @@ impl<'a> CommandContext<'a> {
 
     /// `unclean.leader.election.enable` of a topic.
     pub(super) fn unclean_leader_election(self, topic: &Arc<str>) -> bool {
-        match self.topic_config_or_cluster_default(topic, UNCLEAN_LEADER_ELECTION) {
+        match topic_config_or_cluster_default(self.image, topic, UNCLEAN_LEADER_ELECTION) {
             Some(value) => value.trim().eq_ignore_ascii_case("true"),
             None => self.defaults.unclean_leader_election,
         }
@@ -102,10 +98,21 @@ impl<'a> CommandContext<'a> {
             Err(ControlError::StaleBrokerEpoch { id, got, current })
         }
     }
+}
 
-    /// The topic's value of `key`, or else the cluster-wide broker default of the same name.
-    fn topic_config_or_cluster_default(self, topic: &Arc<str>, key: &str) -> Option<&'a String> {
-        let value = |resource| self.image.configs.get(&resource)?.get(key);
-        value(ConfigResource::Topic(topic.clone())).or_else(|| value(ConfigResource::BrokerDefault))
-    }
+/// `min.insync.replicas` of a partition's topic, capped at the number of replicas.
+pub fn effective_min_isr(image: &ClusterImage, partition: &Partition, default: i32) -> usize {
+    let value = topic_config_or_cluster_default(image, &partition.id.topic, MIN_INSYNC_REPLICAS);
+    let value = value.and_then(|it| it.trim().parse::<i32>().ok());
+    usize::try_from(value.unwrap_or(default)).unwrap_or(0).min(partition.replicas.len())
+}
+
+/// The topic's value of `key`, or else the cluster-wide broker default of the same name.
+fn topic_config_or_cluster_default<'a>(
+    image: &'a ClusterImage,
+    topic: &Arc<str>,
+    key: &str,
+) -> Option<&'a String> {
+    let value = |resource| image.configs.get(&resource)?.get(key);
+    value(ConfigResource::Topic(topic.clone())).or_else(|| value(ConfigResource::BrokerDefault))
 }

@@ -11,11 +11,12 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use metadata::{ControllerEpoch, Offset, Uuid};
+use metadata::{ClusterImage, ControllerEpoch, Offset, Uuid};
 use mutants::Mutant;
 use zookeeper_client::{CheckWriteError, Client, Error, MultiReadResult, MultiWriteResult};
 
 use crate::leadership::LeaderTerm;
+use crate::recording::record_transaction;
 use crate::session::{ConnectionLoss, retry_on_connection_loss};
 use crate::znodes::coordination::{self, LastCommitJson};
 use crate::znodes::json::ReadError;
@@ -87,6 +88,7 @@ impl From<Error> for WriteError {
 enum AttemptResult {
     Done {
         version: i32,
+        results: Vec<MultiWriteResult>,
     },
     /// The response was lost, so the transaction may have been applied.
     Lost(ConnectionLoss),
@@ -103,15 +105,22 @@ enum AttemptResult {
 }
 
 /// Writes the znode changes and increments the metadata offset, in one transaction. `token` must be
-/// unique, because it identifies the transaction if the response is lost.
+/// unique, because it identifies the transaction if the response is lost. `before` is the
+/// metadata that the znodes hold, for the flight recorder.
 pub(crate) async fn write(
     term: &LeaderTerm,
     cursor: CommitCursor,
     token: Uuid,
-    changes: Vec<Change>,
+    mut changes: Vec<Change>,
+    before: Option<&ClusterImage>,
 ) -> Result<CommitCursor, WriteError> {
     let cursor = CommitCursor { format: format_after(cursor.format, &changes), ..cursor };
-    write_with_retries_and_repairs(term, cursor, cursor.offset + 1, token, changes).await
+    let (cursor, results) =
+        write_with_retries_and_repairs(term, cursor, cursor.offset + 1, token, &mut changes)
+            .await?;
+    let written = (cursor.offset, cursor.version);
+    record_transaction(term.epoch.generation, written, changes, &results, before);
+    Ok(cursor)
 }
 
 /// Fences this controller's in-flight transactions by rewriting `/janus/offset`, so that their
@@ -122,21 +131,25 @@ pub(crate) async fn fence_in_flight_writes(
     let (_, LastCommitJson { offset, commit: last, version: format, digest }, version) =
         read_epoch_and_offset(&term.client).await?;
     let (cursor, token) = (CommitCursor { offset, version, format, digest }, Uuid::new_v4());
-    Ok((write_with_retries_and_repairs(term, cursor, offset, token, Vec::new()).await?, last))
+    let (cursor, _) =
+        write_with_retries_and_repairs(term, cursor, offset, token, &mut Vec::new()).await?;
+    record_transaction(term.epoch.generation, (offset, cursor.version), Vec::new(), &[], None);
+    Ok((cursor, last))
 }
 
+/// Also returns the result of each operation, unless the response was lost.
 async fn write_with_retries_and_repairs(
     term: &LeaderTerm,
     mut cursor: CommitCursor,
     offset: Offset,
     token: Uuid,
-    mut changes: Vec<Change>,
-) -> Result<CommitCursor, WriteError> {
+    changes: &mut Vec<Change>,
+) -> Result<(CommitCursor, Vec<MultiWriteResult>), WriteError> {
     let (mut lost, mut repairs) = (0, 0);
     loop {
-        match try_write(term, cursor, offset, token, &changes).await? {
-            AttemptResult::Done { version } => {
-                return Ok(CommitCursor { offset, version, ..cursor });
+        match try_write(term, cursor, offset, token, changes).await? {
+            AttemptResult::Done { version, results } => {
+                return Ok((CommitCursor { offset, version, ..cursor }, results));
             }
             AttemptResult::Lost(_) if lost + 1 < ATTEMPTS_MAX => lost += 1,
             AttemptResult::Lost(last) => {
@@ -144,12 +157,13 @@ async fn write_with_retries_and_repairs(
                 return Err(WriteError::Disconnects { bytes, last });
             }
             AttemptResult::Deposed => {
-                return resolve_fenced_write(term, cursor, offset, token, lost > 0).await;
+                let cursor = resolve_fenced_write(term, cursor, offset, token, lost > 0).await?;
+                return Ok((cursor, Vec::new()));
             }
             AttemptResult::OffsetChanged => {
                 let (_, found, version) = read_epoch_and_offset(&term.client).await?;
                 if found.commit == token {
-                    return Ok(CommitCursor { offset, version, ..cursor });
+                    return Ok((CommitCursor { offset, version, ..cursor }, Vec::new()));
                 }
                 return Err(WriteError::Unknown(format!(
                     "{OFFSET} was written by another client: it has version {version}"
@@ -168,7 +182,7 @@ async fn write_with_retries_and_repairs(
             }
             AttemptResult::TreeMismatch if repairs < REPAIRS_MAX => {
                 repairs += 1;
-                changes = adapt_to_existing_znodes(&term.client, changes).await?;
+                *changes = adapt_to_existing_znodes(&term.client, std::mem::take(changes)).await?;
             }
             AttemptResult::TreeMismatch => {
                 let reason = "another client keeps modifying the znodes";
@@ -205,7 +219,7 @@ async fn try_write(
     match writer.commit().await {
         Ok(results) => match results.first() {
             Some(MultiWriteResult::SetData { stat }) => {
-                Ok(AttemptResult::Done { version: stat.version })
+                Ok(AttemptResult::Done { version: stat.version, results })
             }
             other => {
                 Err(WriteError::Unknown(format!("unexpected response from ZooKeeper: {other:?}")))

@@ -33,6 +33,7 @@ mod lease;
 mod load;
 mod observer;
 mod protection;
+mod recording;
 mod registration;
 mod session;
 mod store;

@@ -16,6 +16,7 @@ use zookeeper_client::{Client, SessionState};
 use crate::config::EnsembleSettings;
 use crate::leadership::ElectionState;
 use crate::lease;
+use crate::recording::record_sessions;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval once the ensemble has not responded for `HURRY_MAX`.
@@ -33,7 +34,7 @@ pub(crate) async fn observe(ensemble: EnsembleSettings, state: Arc<ElectionState
     let (is_stalled, stalls) = watch::channel(false);
     let servers = (1..).zip(ensemble.servers.split(','));
     let polls = join_all(servers.map(|(number, it)| poll_server(number, it, stalls.clone())));
-    tokio::join!(polls, follow_sessions(&state, &is_stalled));
+    tokio::join!(polls, follow_sessions(&state, &is_stalled), record_sessions(&state));
 }
 
 async fn follow_sessions(state: &ElectionState, is_stalled: &watch::Sender<bool>) {

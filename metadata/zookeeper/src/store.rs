@@ -406,7 +406,7 @@ impl ZooKeeperStore {
         let changes = paths.into_iter().rev().map(|path| Change::Delete { path }).collect();
         cache.unsettled = Some(UnresolvedCommit { epoch: term.epoch, commit: None });
         for changes in plan::chunks(changes, self.limits()) {
-            let write = commit::write(term, cursor, Uuid::new_v4(), changes);
+            let write = commit::write(term, cursor, Uuid::new_v4(), changes, None);
             cursor = self.while_leading(term, write).await?;
         }
         cache.unsettled = None;
@@ -483,7 +483,8 @@ impl ZooKeeperStore {
             cache.unsettled =
                 Some(UnresolvedCommit { epoch, commit: Some((token, image.clone())) });
             cursor.digest = (image.janus_version() >= DATA_SAFETY).then(|| digest(&image));
-            let write = with_timeout(commit::write(term, cursor, token, changes));
+            let before = cache.tree.as_ref().map(|it| &it.image);
+            let write = with_timeout(commit::write(term, cursor, token, changes, before));
             cursor = match self.while_leading(term, write).await {
                 Ok(cursor) => cursor,
                 // Part of the batch is already written, so return `Unavailable` (outcome unknown).

@@ -228,7 +228,7 @@ fn election_milestones(
     for it in before {
         let (is_own, has_begun) = (it.server == winner, !milestones.is_empty());
         let (phase, settings): (_, &[&str]) = match &it.event {
-            Event::SwitchStep { generation, step }
+            Event::SwitchStep { generation, step, .. }
                 if *generation == epoch.generation && step == "left" =>
             {
                 (OutagePhase::Commit, &[])

@@ -305,8 +305,12 @@ fn history(events: &[Events], is_running: bool, skew_ms: i64) -> ClusterHistory 
             age_us: (100_000 - at_ms as i64 - skew_ms) * 1000,
             event,
         });
-        let processes =
-            vec![ProcessHistory { is_running, is_truncated: false, events: aged.collect() }];
+        let processes = vec![ProcessHistory {
+            is_running,
+            is_truncated: false,
+            events: aged.collect(),
+            store: Vec::new(),
+        }];
         ServerHistory { server, read_unix_us: 200_000_000, processes }
     };
     let other =

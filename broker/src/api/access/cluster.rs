@@ -228,10 +228,11 @@ impl Authorize for MirrorRequest {
 
 impl Authorize for EventHistoryRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<EventHistoryResponse> {
-        allow_or_deny_request(
-            gate.check_cluster(Describe),
-            crate::api::event_history::error_response,
-        )
+        gate.check_cluster(Describe).map_err(crate::api::event_history::error_response)?;
+        filter_response(|response: &mut EventHistoryResponse, gate| {
+            let is_visible = |topic: &str| gate.can_describe(security::ResourceType::Topic, topic);
+            crate::api::event_history::hide_topics(response, is_visible);
+        })
     }
 }
 

@@ -109,7 +109,7 @@ impl ControllerService {
         let met = reply.preconditions.iter().all(|it| it.problem.is_empty());
         if met && !request.plan {
             info!("Received a mode switch request with target {next:?}");
-            let planned = next.as_ref().map(|_| mode.generation + 1);
+            let planned = next.clone().map(|target| (mode.generation + 1, target));
             self.multiplexer.progress().lock_status().problem.clear();
             let command = Command::ChangeMode(ModeRecord { next, ..mode });
             match self.submit_and_wait(&self.requests, vec![command]).await {
@@ -118,7 +118,9 @@ impl ControllerService {
                     if let Some(Err(error)) = outcome {
                         return Err(Status::failed_precondition(error.to_string()));
                     }
-                    planned.inspect(|generation| SwitchPhase::Planned.log_reached(*generation));
+                    if let Some((generation, target)) = &planned {
+                        SwitchPhase::Planned.log_reached(*generation, target);
+                    }
                 }
                 Err(RequestError::NotActive) => return Ok(redirect()),
                 Err(RequestError::Busy) => {

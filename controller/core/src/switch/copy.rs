@@ -146,7 +146,7 @@ impl CopyTask {
     /// Copies the metadata from the active controller, across failovers, until the mode switch
     /// commits.
     async fn copy_until_switch_completes(&self, mut copy: ClusterImage) -> Result<(), CommitError> {
-        SwitchPhase::Copying.log_reached(self.target.generation);
+        SwitchPhase::Copying.log_reached(self.target.generation, &self.target.store);
         // Keep the received image across connections, because a full image is large.
         let mut sent = SourceImage::default();
         let mut verified = TargetVerification::Nothing;
@@ -312,7 +312,7 @@ impl CopyTask {
             // happens before metadata changes are paused.
             self.verify_target_contents(copy).await?;
             *verified = TargetVerification::Copy;
-            SwitchPhase::Copied.log_reached(self.target.generation);
+            SwitchPhase::Copied.log_reached(self.target.generation, &self.target.store);
         }
         let request = ConfirmCopyRequest {
             cluster_id: self.peers.cluster_id.to_string(),
@@ -322,6 +322,11 @@ impl CopyTask {
             fingerprint: copy.fingerprint.value(),
             records_copied: self.progress.lock_status().records_copied,
         };
+        recorder::record_store(recorder::StoreEvent::Copied {
+            generation: self.target.generation,
+            source_offset: request.offset,
+            records: request.records_copied,
+        });
         let mut request = tonic::Request::new(request);
         request.set_timeout(CALL_DEADLINE);
         client.confirm_copy(request).await?;
@@ -483,7 +488,7 @@ impl CopyTask {
         let mut written = locks::lock(&self.target.written);
         *written = Some((self.epoch, offset, copy));
         self.progress.record_takeover(generation);
-        SwitchPhase::Serving.log_reached(generation);
+        SwitchPhase::Serving.log_reached(generation, &self.target.store);
         Ok(())
     }
 }

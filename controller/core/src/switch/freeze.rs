@@ -61,21 +61,20 @@ impl MetadataWriteFreeze {
         now: Instant,
         wall_ms: i64,
     ) -> Option<ModeRecord> {
-        let mode = committed.image.mode.as_deref().filter(|mode| mode.next.is_some());
-        let Some(mode) = mode else {
+        let mode = committed.image.mode.as_deref();
+        let Some((mode, target)) = mode.and_then(|mode| Some((mode, mode.next.as_ref()?))) else {
             *self = Self::default();
             return None;
         };
         // Ignore the reported copy progress if it is for a different target store. It may be a late
         // message from an aborted mode switch.
-        let confirmed =
-            state.confirmed.as_ref().filter(|it| mode.next.as_ref() == Some(&it.target));
+        let confirmed = state.confirmed.as_ref().filter(|it| *target == it.target);
         let position = Position { epoch: committed.epoch, offset: committed.offset };
         self.not_before = self.not_before.filter(|at| now < *at);
         match self.began {
             None if self.not_before.is_some() => return None,
             None if is_ready_to_freeze(confirmed, position, &committed.image, &state.prepared) => {
-                SwitchPhase::Frozen.log_reached(mode.generation + 1);
+                SwitchPhase::Frozen.log_reached(mode.generation + 1, target);
                 self.began = Some(FreezeStart { at: now, wall_ms });
             }
             None => return None,
@@ -83,6 +82,11 @@ impl MetadataWriteFreeze {
                 tracing::warn!(
                     "The target store did not catch up within {FREEZE_TIMEOUT:?}; resuming metadata changes"
                 );
+                recorder::record(recorder::Event::SwitchStep {
+                    generation: mode.generation + 1,
+                    step: "unfrozen".into(),
+                    to: Some(target.mode().to_string()),
+                });
                 let backoff = (self.backoff * 2).clamp(FREEZE_TIMEOUT, BACKOFF_MAX);
                 *self = Self { began: None, not_before: Some(now + backoff), backoff };
                 return None;

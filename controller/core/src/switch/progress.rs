@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 
 use metadata::switch::CopyConfirmation;
-use metadata::{BrokerId, ModeRecord};
+use metadata::{BrokerId, ModeRecord, StoreLocation};
 use tokio::sync::watch;
 use util::locks;
 
@@ -21,7 +21,7 @@ pub(crate) enum SwitchPhase {
 
 impl SwitchPhase {
     /// Logs that a mode switch has reached this step. `generation` numbers its target store.
-    pub(crate) fn log_reached(self, generation: u32) {
+    pub(crate) fn log_reached(self, generation: u32, target: &StoreLocation) {
         let what = match self {
             Self::Planned => "planned: every controller opens the target store",
             Self::Copying => {
@@ -34,7 +34,8 @@ impl SwitchPhase {
         };
         tracing::info!("Switch to generation {generation}, {what}");
         let step = format!("{self:?}").to_lowercase();
-        recorder::record(recorder::Event::SwitchStep { generation, step });
+        let to = Some(target.mode().to_string());
+        recorder::record(recorder::Event::SwitchStep { generation, step, to });
     }
 }
 
