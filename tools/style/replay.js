@@ -1,8 +1,9 @@
-// The replay of a failover, shared by the lab's reports, `janus explain` and the console.
+// The replay of an outage or a mode switch, shared by the lab's reports, `janus explain` and the console.
 //
 // A panel has a lane per server, and a column per step. Steps last from microseconds to many seconds, so the time
 // scale is piecewise: every step gets a readable width, and a bar above the columns shows their real shares.
 // All strings come from servers or users, and are only ever inserted as text.
+import { drawStore, storesAt } from './stores.js';
 
 /** @typedef {{ at_ms: number, role: string, label: string }} Role A role lasts until the next one. */
 /**
@@ -14,7 +15,7 @@
  * @property {number[]} heartbeats
  * @property {[number, boolean, number, number, number][]} replica Time, is leader, epoch, log end and high watermark.
  */
-/** @typedef {{ kind: string, from: string, to: string, from_ms: number, to_ms: number, label: string }} Arrow */
+/** @typedef {{ kind: string, from: string, to: string, from_ms: number, to_ms: number, label: string, is_lost: boolean }} Arrow */
 /**
  * @typedef {object} Step
  * @property {string} phase
@@ -35,6 +36,8 @@
  * @property {Arrow[]} arrows
  * @property {Step[]} steps
  * @property {string[]} missing
+ * @property {import('./stores.js').StoreEvent[]} store
+ * @property {string[] | null} switch For a mode switch, what clients measured meanwhile.
  */
 /** @typedef {{ title: string, detail: string, className: string, story: Story }} Panel */
 /**
@@ -50,8 +53,11 @@
 /** @typedef {Record<string, string | number | boolean>} Attributes */
 /** @typedef {Node | string | false} Child */
 
-const ROLES = { leader: 'L', follower: 'F', candidate: 'C', fenced: 'X', down: 'D', unknown: '?' };
-const ARROWS = { vote_request: 'vote request', vote: 'vote', commit: 'commit', publish: 'new metadata', expiry: 'session expiry or exit' };
+const ROLES = { leader: 'leads', follower: 'follows or stands by', candidate: 'candidate', fenced: 'fenced or waiting', down: 'down', unknown: 'unknown' };
+const ARROWS = { vote_request: 'vote request', vote: 'vote', commit: 'commit', publish: 'new metadata', expiry: 'session expiry' };
+/** What the old and the new store do in each step of a switch. */
+const SWITCH_STATES = [['serves', 'is being opened'], ['serves', 'receives the copy'], ['serves', 'keeps up with the changes'],
+  ['frozen, until the commit record', 'receives the last changes'], ['accepts no more writes', 'receives the commit record'], ['accepts no more writes', 'serves']];
 /** How long playing spends on each step. */
 const PLAY_STEP_MS = 2200;
 const SLIDER_MAX = 1000;
@@ -71,7 +77,7 @@ export function mountReplay(root, panels) {
   const list = html('div', { class: 'replay-panels' });
   root.replaceChildren(html('div', { class: 'replay' }, drawLegend(panels.map(it => it.story)), list));
   // A chart takes its width from the layout, which depends on the number of panels.
-  const nodes = panels.map(it => list.appendChild(html('div', { class: `replay-panel ${it.className}` })));
+  const nodes = panels.map(it => list.appendChild(html('div', { class: `replay-panel ${it.className}${it.story.switch ? ' is-switch' : ''}` })));
   panels.forEach((panel, index) => mountPanel(nodes[index], panel));
 }
 
@@ -109,7 +115,6 @@ const instant = (/** @type {number} */ ms) => (Math.abs(ms) >= 999.5 ? `${Number
 const lengthOf = (/** @type {Step} */ step) => step.to_ms - step.from_ms;
 /** @type {(lane: Lane, ms: number) => Role | undefined} */
 const roleAt = (lane, ms) => lane.roles.filter(it => it.at_ms <= ms).pop();
-const letterOf = (/** @type {string} */ role) => ROLES[/** @type {keyof ROLES} */ (role)] ?? '?';
 
 /** The piecewise linear function through the points (`from[i]`, `to[i]`). It is constant beyond them.
  * @type {(from: number[], to: number[], value: number) => number} */
@@ -144,11 +149,12 @@ function makeScale(story, width, isWhole) {
   return { times, xs, first: 1 + earlier.length, left, right, x: ms => interpolate(times, xs, ms) };
 }
 
-/** @type {(kind: string, x1: number, y1: number, x2: number, y2: number) => SVGElement} */
-function drawArrow(kind, x1, y1, x2, y2) {
+/** An arrow, or for a lost message a line that ends in a cross.
+ * @type {(kind: string, x1: number, y1: number, x2: number, y2: number, isLost?: boolean) => SVGElement} */
+function drawArrow(kind, x1, y1, x2, y2, isLost) {
   const turn = `translate(${x2} ${y2}) rotate(${Math.atan2(y2 - y1, x2 - x1) * 180 / Math.PI})`;
-  return svg('g', { class: 'replay-arrow', 'data-kind': kind }, svg('line', { x1, y1, x2, y2 }),
-    svg('circle', { cx: x1, cy: y1, r: 2 }), svg('path', { d: 'M1 0l-8 -3.5v7z', transform: turn }));
+  return svg('g', { class: `replay-arrow${isLost ? ' is-lost' : ''}`, 'data-kind': kind }, svg('line', { x1, y1, x2, y2 }), svg('circle', { cx: x1, cy: y1, r: 2 }),
+    svg('path', isLost ? { d: `M${x2 - 4} ${y2 - 4}l8 8m0 -8l-8 8` } : { d: 'M1 0l-8 -3.5v7z', transform: turn }));
 }
 
 /** A hatching pattern, and the attributes of a rectangle that it fills. */
@@ -166,10 +172,11 @@ function drawLegend(stories) {
   const key = (name, ...marks) => html('li', {}, svg('svg', { width: 24, height: 16, 'aria-hidden': true }, ...marks), name);
   return html('ul', { class: 'replay-legend', 'aria-label': 'Legend' },
     ...Object.entries(ROLES).filter(([role]) => lanes.some(lane => lane.roles.some(it => it.role === role)))
-      .map(([role, letter]) => key(role === 'fenced' ? 'fenced or waiting' : role, svg('g', { 'data-role': role }, svg('rect', box), text(12, 12, 'is-middle', letter)))),
+      .map(([role, name]) => key(name, svg('g', { 'data-role': role }, svg('rect', box)))),
     lanes.some(it => it.faults.length) && key('fault', pattern, svg('rect', { ...box, ...hatched })),
     ...Object.entries(ARROWS).filter(([kind]) => stories.some(story => story.arrows.some(it => it.kind === kind)))
       .map(([kind, name]) => key(name, drawArrow(kind, 2, 8, 23, 8))),
+    stories.some(story => story.arrows.some(it => it.is_lost)) && key('lost: the receiver did not record it', drawArrow('lost', 2, 8, 19, 8, true)),
     key('event', svg('circle', { class: 'replay-event', cx: 16, cy: 8, r: 3 })),
     lanes.some(it => it.heartbeats.length) && key('heartbeat', svg('path', { class: 'replay-beats', d: 'M10 5v6M16 5v6M22 5v6' })));
 }
@@ -209,14 +216,14 @@ function drawStepHeads({ steps }, { xs, first, left, right }) {
   return { marks: [text(0, 12, 'is-soft', 'to scale'), text(0, chips + 12, 'is-soft', 'steps'), ...heads], height };
 }
 
-/** The longest form of a role's label that fits: one line, two lines, or its letter and its term.
+/** The longest form of a role's label that fits, in one or two lines of whole words. A single word may have to be
+ * condensed, and a narrower role has no label.
  * @type {(role: Role, width: number) => string[]} */
-function fitRole({ role, label }, width) {
-  const [, name = label, term = '', number = ''] = /^(.*), (\D*([\d.]+))$/.exec(label) ?? [], letter = letterOf(role);
-  const words = label.split(' '), half = Math.ceil(words.length / 2), word = role === 'leader' || label.includes(role) ? role : letter;
-  const halves = [words.slice(0, half).join(' '), words.slice(half).join(' ')];
-  const forms = term ? [[label], [name, term], [word, term], [letter, term], [letter + number], [letter]] : [[label], halves, [word], [letter]];
-  return forms.find(lines => lines.every(it => widthOf(it) + (it.length > 3 ? 6 : 1) <= width)) ?? [];
+function fitRole({ label }, width) {
+  const [name, detail] = label.split(', '), words = name.split(' '), half = Math.ceil(words.length / 2);
+  const word = /leader|no majority|no record/.exec(name)?.[0] ?? (/^(is|does) /.test(name) ? name : words[0]);
+  const forms = detail ? [[label], [name, detail], [word, detail], [word]] : [[label], [words.slice(0, half).join(' '), words.slice(half).join(' ')], [word]];
+  return forms.find(lines => lines.every(it => widthOf(it) + 2 <= width)) ?? (0.7 * widthOf(word) <= width - 2 ? [word] : []);
 }
 
 /** Draws a lane's shapes, and separately its labels, which go above everything else.
@@ -232,14 +239,15 @@ function drawLane({ name, roles, faults, events, heartbeats }, y, { times, left,
     const x1 = x(role.at_ms), width = x(roles[index + 1]?.at_ms ?? Infinity) - x1, lines = fitRole(role, width);
     if (width <= 0) return;
     shapes.append(svg('g', { 'data-role': role.role }, tooltip(`${name}: ${role.label}`), svg('rect', { x: x1, y, width, height: BAND, rx: 2 })));
-    const indent = Math.min(4, (width - Math.max(0, ...lines.map(widthOf))) / 2);
-    labels.push(svg('g', { 'data-role': role.role }, ...centered(lines, x1 + indent, 'has-halo')));
+    const spare = width - Math.max(0, ...lines.map(widthOf)), drawn = centered(lines, x1 + clamp(spare / 2, 1, 4), 'has-halo');
+    if (spare < 2) drawn.forEach(it => fill(it, { textLength: width - 2, lengthAdjust: 'spacingAndGlyphs' }, []));
+    labels.push(svg('g', { 'data-role': role.role }, ...drawn));
   });
   let taken = 0;
   for (const [from, to, what] of faults.filter(it => it[0] <= times[times.length - 1] && times[0] <= it[1])) {
     shapes.append(svg('rect', { ...hatched, x: x(from), y, width: Math.max(2, x(to) - x(from)), height: BAND }, tooltip(what)));
     const at = Math.max(taken, Math.min(x(from), right - widthOf(what))), shown = shorten(what, right - at);
-    labels.push(text(at, y - 4, 'has-halo is-fault', shown));
+    if (shown.length > 1) labels.push(text(at, y - 4, 'has-halo is-fault', shown));
     taken = at + widthOf(shown) + 8;
   }
   shapes.append(svg('path', { class: 'replay-beats', d: heartbeats.filter(isVisible).map(at => `M${x(at)} ${y + BAND - 3}v6`).join('') }),
@@ -278,10 +286,38 @@ function drawAxis({ times, xs, left, right, x }, y) {
   return axis;
 }
 
+/** Draws each arrow, and its label if that fits between two of the lanes that it crosses, clear of all arrows.
+ * @type {(arrows: Arrow[], scale: Scale, tops: Map<string, number>, gaps: number[]) => { node: SVGElement, label: Child }[]} */
+function drawArrows(arrows, { left, right, x }, tops, gaps) {
+  const lines = arrows.map(({ from, to, from_ms, to_ms, is_lost }) => {
+    const [fromTop, toTop] = [tops.get(from) ?? 0, tops.get(to) ?? 0], isDown = fromTop < toTop;
+    // A lost message ends short of its receiver's lane.
+    const inset = is_lost ? -7 : 3, [x1, x2] = [x(from_ms), x(to_ms) + (is_lost ? 8 : 0)];
+    const [y1, y2] = [fromTop + (isDown ? BAND - 3 : 3), toTop + (isDown ? inset : BAND - inset)];
+    const crossed = gaps.filter(it => Math.min(fromTop, toTop) < it && it < Math.max(fromTop, toTop));
+    const crossings = (isDown ? crossed : crossed.reverse()).map(y => [x1 + (x2 - x1) * clamp((y + GAP / 2 - y1) / (y2 - y1), 0, 1), y]);
+    return { x1, y1, x2, y2, crossings };
+  });
+  const reserve = makeSpace(left, right), crossings = lines.flatMap(it => it.crossings);
+  /** @type {Map<string, number>} */
+  const labelled = new Map();
+  return arrows.map(({ kind, from, to, to_ms, is_lost, label: what }, index) => {
+    const { x1, y1, x2, y2 } = lines[index], label = is_lost ? `${what}: lost` : what, width = widthOf(label) + 4;
+    const node = drawArrow(kind, x1, y1, x2, y2, is_lost);
+    node.append(tooltip(`${instant(to_ms)}, ${from} to ${to}: ${label}`));
+    const places = lines[index].crossings.flatMap(([at, y]) => [[at + 5, y], [at - 5 - width, y]])
+      .filter(([at, y]) => !crossings.some(it => it[1] === y && at - 4 < it[0] && it[0] < at + width + 4));
+    // Neighbors share one label.
+    const place = Math.abs((labelled.get(label) ?? Infinity) - x1) < 60 ? undefined : places.find(([at, y]) => reserve(at, y, width));
+    if (place) labelled.set(label, x1);
+    return { node, label: place !== undefined && svg('g', { 'data-kind': is_lost ? 'lost' : kind }, text(place[0] + 2, place[1] + 11, 'has-halo', label)) };
+  });
+}
+
 /** @type {(story: Story, scale: Scale) => { chart: SVGElement, moveCursor: (x: number) => void }} */
 function drawChart(story, scale) {
-  const { times, xs, first, left, right, x } = scale, heads = drawStepHeads(story, scale), { pattern, hatched } = makeHatching();
-  const top = heads.height, reserve = makeSpace(left, right), tops = new Map();
+  const { times, xs, first, right } = scale, heads = drawStepHeads(story, scale), { pattern, hatched } = makeHatching();
+  const top = heads.height, tops = new Map();
   /** The free lines between the lanes.
    * @type {number[]} */
   const gaps = [];
@@ -304,20 +340,7 @@ function drawChart(story, scale) {
       drawOnPhase([`${number} ${step.name}`, number], x1, x2, y + 11));
   });
   const visible = story.arrows.filter(it => tops.has(it.from) && tops.has(it.to) && times[0] <= it.to_ms && it.to_ms <= times[times.length - 1]);
-  /** @type {Map<string, number>} */
-  const labelled = new Map();
-  const arrows = visible.map(({ kind, from, to, from_ms, to_ms, label }) => {
-    const isDown = tops.get(from) < tops.get(to), [x1, x2] = [x(from_ms), x(to_ms)];
-    const [y1, y2] = [tops.get(from) + (isDown ? BAND - 3 : 3), tops.get(to) + (isDown ? 3 : BAND - 3)];
-    const node = drawArrow(kind, x1, y1, x2, y2), width = widthOf(label) + 8, key = `${kind} ${label}`;
-    node.append(tooltip(`${instant(to_ms)}, ${from} to ${to}: ${label}`));
-    // A label goes beside the arrow, between two of the lanes that it crosses. Neighbors share one label.
-    const crossed = gaps.filter(it => Math.min(y1, y2) < it + GAP / 2 && it + GAP / 2 < Math.max(y1, y2));
-    const places = (isDown ? crossed : crossed.reverse()).flatMap(y => [0, -width].map(shift => [x1 + (x2 - x1) * (y + GAP / 2 - y1) / (y2 - y1) + shift, y]));
-    const place = Math.abs((labelled.get(key) ?? Infinity) - x1) < 60 ? undefined : places.find(([at, y]) => reserve(at, y, width));
-    if (place) labelled.set(key, x1);
-    return { node, label: place !== undefined && svg('g', { 'data-kind': kind }, text(place[0] + 4, place[1] + 11, 'has-halo', label)) };
-  });
+  const arrows = drawArrows(visible, scale, tops, gaps);
   const future = svg('rect', { class: 'replay-future', y: top, height: bottom - top }), cursor = svg('path', { class: 'replay-cursor' });
   const chart = svg('svg', { viewBox: `0 0 ${right + 1} ${bottom + 34}`, role: 'img', 'aria-label': 'Roles and messages over time. The list of steps describes them.' },
     pattern, ...columns, ...heads.marks, ...lanes.map(it => it.shapes), future, ...arrows.map(it => it.node), ...owners, cursor,
@@ -328,12 +351,33 @@ function drawChart(story, scale) {
   } };
 }
 
+/** The freeze, the commit point and what clients saw.
+ * @type {(story: Story) => Record<string, string[]>} */
+function describeSwitch({ steps, outage_ms: [from, to], store, switch: gaps }) {
+  const [source = 'The old store', target = 'the new store'] = storesAt(store, -Infinity).map(it => it.mode).filter((_, __, all) => all.length === 2);
+  return {
+    Freeze: [`Metadata changes waited for ${duration(to - from)}, from ${instant(from)} to ${instant(to)}.`],
+    'Commit point': [`At ${instant(steps[4].from_ms)}, ${source} stopped accepting writes. From ${instant(steps[5].from_ms)} on, ${target} served.`],
+    Clients: gaps ?? [],
+  };
+}
+
+/** The stores at `ms`, which is in the step with this index.
+ * @type {(story: Story, ms: number, index: number) => HTMLElement[]} */
+function drawStores(story, ms, index) {
+  // Times are rounded to a tenth of a millisecond.
+  const stores = storesAt(story.store, ms + 0.1), states = story.switch && stores.length === 2 ? SWITCH_STATES[clamp(index, 0, 5)] : [];
+  const notes = new Map(story.lanes.filter(it => roleAt(it, ms)?.role === 'down').map(it => [it.name, 'down']));
+  return stores.map((it, at) => drawStore(it, states[at] && states[at] + (it.copied && at ? `; copied up to offset ${it.copied.source_offset} of the source` : ''), notes));
+}
+
 /** The faults, the leaders before and after them, and the longest phase. */
 function drawSummary(/** @type {Story} */ story) {
   const { lanes, steps, outage_ms } = story, [start, end] = extentOf(story);
   const leaders = (/** @type {number} */ ms) => lanes.flatMap(lane => {
     const role = roleAt(lane, ms);
-    return role?.role === 'leader' ? [`${lane.name} (${role.label})`] : [];
+    const isFaulty = lane.faults.some(it => it[0] < ms - 100 && ms <= it[1]);
+    return role?.role === 'leader' ? [`${lane.name} (${isFaulty ? 'as far as it knows: ' : ''}${role.label})`] : [];
   });
   const faults = lanes.flatMap(it => it.faults).filter(it => it[0] <= end && start <= it[1]).sort((a, b) => a[0] - b[0]);
   // A description such as "was not heard from" does not say which servers it means.
@@ -346,7 +390,7 @@ function drawSummary(/** @type {Story} */ story) {
   const [longest] = waited.map(step => waited.filter(it => it.phase === step.phase)).sort((a, b) => total(b) - total(a));
   const numbers = longest?.map(it => steps.indexOf(it) + 1).join(', ');
   const mostly = longest ? `, of which ${longest[0].name} (step${longest.length > 1 ? 's' : ''} ${numbers}) took ${duration(total(longest))}` : '';
-  const facts = {
+  const facts = story.switch ? describeSwitch(story) : {
     Fault: [...new Set(faults.map(it => it[2]))].map(withLanes), 'Led before': leaders(start - 0.001), 'Led after': leaders(end),
     Outage: [duration(outage_ms[1] - outage_ms[0]) + mostly],
   };
@@ -359,7 +403,7 @@ const drawStepItem = (step, index) => html('li', { class: step.is_lead_in && 'is
   html('button', { type: 'button', 'aria-label': `Go to step ${index + 1}` }, String(index + 1)),
   html('p', {}, html('b', {}, `${step.name}, ${duration(lengthOf(step))}. `), step.sentence,
     step.bounded_by !== null && html('small', {}, 'Bounded by ', html('code', {}, step.bounded_by)),
-    step.is_lead_in && html('small', {}, 'Before the outage: clients were still served.')));
+    step.is_lead_in && html('small', {}, 'Clients were still served.')));
 
 /** A lane's role, latest event and sampled offsets at a time.
  * @type {(lane: Lane, ms: number) => string[]} */
@@ -379,10 +423,11 @@ function mountPanel(node, { title, detail, story }) {
   const whole = html('input', { type: 'checkbox', 'data-action': 'whole' });
   const slider = html('input', { type: 'range', min: 0, max: SLIDER_MAX, step: 5, 'aria-label': `Time in the replay of ${title}` });
   const clock = html('b', { class: 'replay-clock' }), caption = html('span', { 'aria-live': 'polite' }), plot = html('div', { class: 'replay-chart' });
+  const storesTime = html('p', { class: 'note' }), stores = html('div', { class: 'stores replay-stores' });
   const items = steps.map(drawStepItem), states = lanes.map(() => ['role', 'latest', 'offsets'].map(it => html('span', { class: `replay-${it}` })));
   node.append(html('div', {}, html('h3', {}, title, ' ', html('small', {}, detail)), drawSummary(story)),
     html('div', {}, html('div', { class: 'replay-controls' }, play, previous, next, html('label', {}, whole, 'Whole recording'), slider),
-      html('p', { class: 'replay-caption' }, clock, ' ', caption), plot),
+      html('p', { class: 'replay-caption' }, clock, ' ', caption), plot, story.store.length > 0 && storesTime, stores),
     html('div', {}, html('ol', { class: 'replay-steps' }, ...items),
       !steps.length && html('p', { class: 'note' }, 'No steps were identified. The buttons move from event to event.'),
       ...story.missing.map(it => html('p', { class: 'note replay-missing' }, html('b', {}, 'Missing: '), it)),
@@ -391,7 +436,7 @@ function mountPanel(node, { title, detail, story }) {
 
   /** @type {(x: number) => void} */
   let moveCursor;
-  let scale = makeScale(story, 600, false), position = 0, width = 0, frame = 0;
+  let scale = makeScale(story, 600, false), position = 0, width = 0, frame = 0, isTouched = false, storesKey = '';
   const knots = scale.times.map((_, index) => index), last = knots.length - 1;
   const positionAt = (/** @type {number} */ ms) => interpolate(scale.times, knots, ms);
   /** The positions at which the buttons stop: the end of each step, or without steps each event. */
@@ -413,6 +458,12 @@ function mountPanel(node, { title, detail, story }) {
       : position === 0 ? 'Play, step, or click the chart. Short steps are drawn wider than they were.' : '');
     for (const it of node.querySelectorAll('[data-step]')) it.classList.toggle('is-current', it.getAttribute('data-step') === String(index));
     items.forEach((it, at) => it.setAttribute('aria-current', at === index ? 'step' : 'false'));
+    // Until the reader moves, the stores show how the outage ended.
+    const [storesMs, storesStep] = isTouched ? [ms, index] : [extentOf(story)[1], steps.length - 1];
+    const key = `${story.store.filter(it => it.at_ms <= storesMs + 0.1).length} ${storesStep}`;
+    write(storesTime, isTouched ? `Stored ${time}` : `Stored at the end, ${instant(storesMs)} after ${origin}. Play or step to see it change.`);
+    if (key !== storesKey) stores.replaceChildren(...drawStores(story, storesMs, storesStep));
+    storesKey = key;
     // The tolerance keeps an event that the position was computed from.
     lanes.forEach((lane, at) => describeLane(lane, ms + 1e-6).forEach((it, part) => write(states[at][part], it)));
   }
@@ -430,6 +481,7 @@ function mountPanel(node, { title, detail, story }) {
   function seek(/** @type {number} */ to) {
     cancelAnimationFrame(frame);
     frame = 0;
+    isTouched = true;
     play.textContent = 'Play';
     show(to);
   }
@@ -448,6 +500,7 @@ function mountPanel(node, { title, detail, story }) {
       frame = requestAnimationFrame(advance);
     };
     play.textContent = 'Pause';
+    isTouched = true;
     advance();
   };
   previous.onclick = () => seek(stops().filter(it => it < position).pop() ?? 0);

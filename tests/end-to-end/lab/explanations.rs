@@ -155,9 +155,10 @@ fn check_against_lab(mode: Mode, action: &str, target: &str) {
     let command = |words: &str| janus(words).argument("--data").argument(&data);
     let explain = || {
         let listed = command("explain --list -o json").run().stdout;
-        let count = serde_json::from_str::<Value>(&listed).ok()?["failovers"].as_array()?.len();
+        let listed = serde_json::from_str::<Value>(&listed).ok()?;
+        let number = &listed["failovers"].as_array()?.last()?["number"];
         let oldest: Value =
-            serde_json::from_str(&command(&format!("explain {count} -o json")).run().stdout)
+            serde_json::from_str(&command(&format!("explain {number} -o json")).run().stdout)
                 .ok()?;
         (oldest["story"]["missing"] == Value::Array(Vec::new())).then_some(oldest)
     };
@@ -241,7 +242,10 @@ fn explain_tells_of_a_failover_after_a_restart_and_saves_it_as_a_page() {
             "a restart is no failover: {listed}"
         );
         let page = cluster.scratch_dir().join("incident.html");
-        let table = cluster.janus("explain --out").argument(&page).run_successfully();
+        let handover = |it: &Value| it["kind"] == "handover" && it["is_planned"] == true;
+        assert!(listed["outages"].as_array().unwrap().iter().any(handover), "{listed}");
+        let command = format!("explain {} --out", listed["failovers"][0]["number"]);
+        let table = cluster.janus(&command).argument(&page).run_successfully();
         assert!(table.contains("its process has exited"), "{table}");
         let browser = Browser::open(&format!("file://{}", page.display()));
         browser.wait_for(

@@ -66,10 +66,16 @@ fn check_panel(browser: &Browser, panel: &str) {
         assert!(fault.starts_with("killed broker"), "{panel}: {fault}");
         assert!(leader[0].is_string() && leader[1].is_null(), "{panel}: {leader} lead");
         assert!(killed.as_array().unwrap().iter().all(|it| fault.contains(it.as_str().unwrap())));
-        for kind in ["expiry", "commit", "publish"] {
+        for kind in ["commit", "publish"] {
             let arrows = texts(&format!(".replay-arrow[data-kind={kind}]"));
             assert!(!arrows.is_empty(), "{panel}: no arrow of kind {kind}");
         }
+        let arrows = texts(".replay-arrow:not(.is-lost) title").concat();
+        let is_reached =
+            |it: &serde_json::Value| arrows.contains(&format!("to {}:", it.as_str().unwrap()));
+        assert!(!killed.as_array().unwrap().iter().any(is_reached), "{panel}: {arrows}");
+        let store = texts(".store").concat();
+        assert!(store.contains("Commit index") || store.contains("/brokers/ids/"), "{store}");
     } else {
         print_uncaptured(format!("  {panel} does not show the kill: {steps:?}"));
     }

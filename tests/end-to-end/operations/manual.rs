@@ -65,11 +65,11 @@ impl Drop for NewUserHome {
 fn the_commands_of_the_readme_work() {
     let home = NewUserHome::with_demo_binaries();
     // Remove the experiment's time limits, which a busy test machine could exceed.
-    let experiment = read("tools/lab/experiments/leader-kill.toml");
+    let experiment = read("tools/lab/experiments/controller-pause.toml");
     let (untimed, _) = experiment.split_once("[limits]").unwrap();
     fs::write(home.0.path().join("untimed.toml"), untimed).unwrap();
     let commands = code_blocks("README.md", "sh").concat();
-    let output = home.run(&commands.replace("run leader-kill ", "run untimed.toml "));
+    let output = home.run(&commands.replace("run controller-pause ", "run untimed.toml "));
 
     assert_eq!(output.lines().filter(|line| *line == "hello").count(), 2, "{output}");
     let results = home.0.path().join("results");

@@ -16,13 +16,14 @@ import { records } from './records.js';
 import { settings } from './settings.js';
 import { shop } from './shop.js';
 import { mode } from './mode.js';
+import { store } from './store.js';
 import { forms } from './changes.js';
 
 /// The pages, by the first part of the URL fragment. See `Page` in types.d.ts.
 const places = { '': cluster, brokers, broker, controllers, failovers, topic, topics, groups, group, transactions, mirrors, users, acls, mode, shop };
 const missing = () => ({ name: 'Page not found', draw: () => heading('Page not found', []) });
 /// Parts that look after themselves once they are there.
-const parts = { records, settings, hanging, replay, ...forms };
+const parts = { records, settings, hanging, replay, store, ...forms };
 const QUESTION_INTERVAL_MS = 2000, QUICK_INTERVAL_MS = 500, INTERVAL_MAX_MS = 15000;
 /// A slow request is repeated less often: after this many times its duration.
 const BACKOFF = 10;

@@ -16,7 +16,7 @@ const CONTACTS = { responding: 'responding', rejected: 'credentials rejected', r
  * @param {string} role
  * @param {Controller | ZooKeeperServer} server
  */
-function faults(role, { id, pid, contact }) {
+export function faults(role, { id, pid, contact }) {
   const choices = pid == null ? [['start', 'Start']] : contact === 'silent' ? [['resume', 'Resume'], ['kill', 'Kill']] : [['kill', 'Kill'], ['pause', 'Pause'], ['stop', 'Stop']];
   return h('span', { class: 'does' }, choices.map(([fault, word]) => act(word, { change: 'fault', fault, server: { role, id } }, `${word} ${role} ${id}`)));
 }

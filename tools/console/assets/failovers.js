@@ -23,9 +23,9 @@ export const failovers = id => ({
   draw(view) {
     const shown = view.failovers.find(it => !id || String(it.id) === id);
     const rows = view.failovers.map(it => [clock(it.began_ms, true),
-      it === shown ? h('b', null, it.title) : h('a', { href: link('failovers', it.id) }, it.title), duration(it.duration_ms)]);
+      it === shown ? h('b', null, it.title) : h('a', { href: link('failovers', it.id) }, it.title), it.is_planned ? 'yes' : 'no', duration(it.duration_ms)]);
     return [heading('Failovers', []),
-      section('list', 'Recent', rows.length ? table(['Began', 'Failover', '>Took'], rows, 'events')
+      section('list', 'Recent', rows.length ? table(['Began', 'Outage', '~Planned', '>Took'], rows, 'events')
         : h('p', { class: 'empty' }, 'No failover was found. This page needs Describe on the cluster, and servers that keep a history of their events.'),
       id && !shown && h('p', { class: 'note' }, 'The console no longer has this failover.')),
       shown && section('replay', 'Replay', h('div', { 'data-keep': `replay/${shown.id}/${shown.revision}` }))];

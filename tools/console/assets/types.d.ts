@@ -25,7 +25,7 @@ export interface View {
   status: Status | null;
   failover: { after_ms: number; text: string; waits: boolean }[];
   failover_id: number | null;
-  failovers: { id: number; revision: number; title: string; began_ms: number; duration_ms: number }[];
+  failovers: { id: number; revision: number; title: string; kind: string; is_planned: boolean; began_ms: number; duration_ms: number }[];
   shop: object | null;
 }
 

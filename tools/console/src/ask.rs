@@ -30,6 +30,11 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum Query {
     /// The current or most recent mode switch.
     Mode,
+    /// The latest raft entries or znodes, and while `is_switching` the steps of the switch.
+    Store {
+        #[serde(default)]
+        is_switching: bool,
+    },
     /// One of the view's `failovers`, with the data of its replay.
     Failover {
         id: u64,
@@ -159,6 +164,7 @@ impl ClusterMonitor {
                 to_value(read_one(self, &topic, partition, offset, isolation).await?)?
             }
             Query::Mode => to_value(&*locks::lock(&self.switching))?,
+            Query::Store { is_switching } => to_value(self.read_store(is_switching).await?)?,
             Query::Failover { id } => {
                 let found =
                     self.lock_model().failovers.newest_first().find(|it| it.id == id).cloned();

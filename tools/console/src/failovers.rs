@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use critical_path::{Incident, OutagePhase, StoryStep};
+use critical_path::{Incident, IncidentKind, OutagePhase, StoryStep};
 use serde::Serialize;
 
 use crate::recorded::Absence;
@@ -36,6 +36,8 @@ pub struct FailoverRow {
     /// Increases when the replay changes.
     pub revision: u32,
     pub title: String,
+    pub kind: IncidentKind,
+    pub is_planned: bool,
     /// When the failed server was last heard from, in milliseconds since 1970.
     pub began_ms: u64,
     pub duration_ms: u64,
@@ -92,7 +94,15 @@ impl FailoverList {
         known.retain(|it| !is_absorbed(it));
         known.append(&mut merged);
         known.sort_by_key(Failover::ended_ms);
-        known.drain(..known.len().saturating_sub(FAILOVERS_MAX));
+        // Stalls have a limit of their own, so that those of a slow store displace no failover.
+        for is_stall in [true, false] {
+            let is_counted = |it: &Failover| (it.incident.kind == IncidentKind::Stall) == is_stall;
+            let mut left = known.iter().filter(|it| is_counted(it)).count();
+            known.retain(|it| {
+                left -= usize::from(is_counted(it));
+                !is_counted(it) || left < FAILOVERS_MAX
+            });
+        }
         self.failovers = known;
     }
 }
@@ -104,7 +114,9 @@ impl Failover {
 
     /// The broker that failed, unless the controller or the store failed with it.
     pub(crate) fn only_broker(&self) -> Option<i32> {
-        self.incident.broker.filter(|_| !self.has_takeover())
+        self.incident
+            .broker
+            .filter(|_| self.incident.kind == IncidentKind::Failover && !self.has_takeover())
     }
 
     fn has_takeover(&self) -> bool {
@@ -117,6 +129,8 @@ impl Failover {
             id: self.id,
             revision: self.revision,
             title: self.incident.title.clone(),
+            kind: self.incident.kind,
+            is_planned: self.incident.is_planned,
             began_ms: self.incident.began_unix_ms,
             duration_ms: self.incident.duration_ms.round() as u64,
         }
@@ -161,8 +175,10 @@ fn ended_ms(incident: &Incident) -> u64 {
     incident.began_unix_ms + incident.duration_ms.round() as u64
 }
 
+/// The outage of partitions is an incident of its own, even during a failover.
 fn overlaps(one: &Incident, other: &Incident) -> bool {
-    one.began_unix_ms <= ended_ms(other) + JITTER_MS
+    (one.kind == IncidentKind::Partitions) == (other.kind == IncidentKind::Partitions)
+        && one.began_unix_ms <= ended_ms(other) + JITTER_MS
         && other.began_unix_ms <= ended_ms(one) + JITTER_MS
 }
 
@@ -209,9 +225,12 @@ pub(crate) mod tests {
             arrows: Vec::new(),
             steps,
             missing: Vec::new(),
+            store: Vec::new(),
+            switch: None,
         };
         let (title, steps) = ("It failed".into(), CriticalPathSteps::default());
-        Incident { title, began_unix_ms, duration_ms, broker, steps, story }
+        let (kind, is_planned) = (IncidentKind::Failover, false);
+        Incident { kind, is_planned, title, began_unix_ms, duration_ms, broker, steps, story }
     }
 
     #[test]

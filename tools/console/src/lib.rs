@@ -35,6 +35,7 @@ mod read;
 mod recorded;
 mod serve;
 mod settings;
+mod store;
 mod top;
 mod view;
 mod watch;

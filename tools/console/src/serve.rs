@@ -66,10 +66,11 @@ macro_rules! assets {
     };
 }
 
-const ASSETS: [Asset; 25] = assets! {
+const ASSETS: [Asset; 27] = assets! {
     "../style/style.css" "text/css"
     "../style/replay.css" "text/css"
     "../style/replay.js" "text/javascript"
+    "../style/stores.js" "text/javascript"
     "assets/console.css" "text/css"
     "assets/console.js" "text/javascript"
     "assets/talk.js" "text/javascript"
@@ -91,6 +92,7 @@ const ASSETS: [Asset; 25] = assets! {
     "assets/access.js" "text/javascript"
     "assets/changes.js" "text/javascript"
     "assets/mode.js" "text/javascript"
+    "assets/store.js" "text/javascript"
     "assets/shop.js" "text/javascript"
 };
 const PAGE: Asset = Asset {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use admin_client::DiskUsage;
 use admin_client::snapshot::{MetadataSnapshot, TopicPartition};
-use critical_path::Incident;
+use critical_path::{Incident, IncidentKind};
 use health::{Health, Mode, Status};
 use serde::Serialize;
 use serde_json::Value;
@@ -257,7 +257,9 @@ impl ClusterModel {
             };
             now_ms <= failover.ended_ms() + REMEMBERED_MS && outage.is_none_or(is_later)
         };
-        match (self.failovers.newest_first().next().filter(is_latest), outage) {
+        let latest =
+            self.failovers.newest_first().find(|it| it.incident.kind == IncidentKind::Failover);
+        match (latest.filter(is_latest), outage) {
             (Some(failover), _) => {
                 (failover.milestones(&self.recorded.absences), Some(failover.id))
             }

@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use recorder::{ClusterHistory, EnsembleState, Event, MetadataPosition, Server};
+use recorder::{ClusterHistory, EnsembleState, Event, MetadataPosition, Server, StoreEvent};
 
-use crate::recording::RecordedEvent;
+use crate::recording::{RecordedEvent, RecordedStoreEvent, ServerRecording};
 
 /// If every effect seems to follow its cause by more than this, the wall clock has been set since.
 const LAG_MAX_US: i64 = 1_000_000;
@@ -21,6 +21,7 @@ struct Process<'a> {
     server: Server,
     is_running: bool,
     events: Vec<(i64, &'a Event)>,
+    store: Vec<(i64, &'a StoreEvent)>,
     /// What to add to its times, once that is decided.
     shift_us: Option<i64>,
 }
@@ -29,12 +30,18 @@ struct Process<'a> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Message {
     Commit(MetadataPosition),
-    VoteRequest { candidate: Server, voter: Server, term: u64 },
+    /// Each raft quorum counts its terms from 1, so `generation` is the one that served meanwhile.
+    VoteRequest {
+        candidate: Server,
+        voter: Server,
+        term: u64,
+        generation: Option<u32>,
+    },
 }
 
 /// All events in chronological order, in microseconds since 1970 on the reader's clock. What the
 /// controllers saw of a ZooKeeper server becomes that server's events.
-pub(crate) fn merge(history: &ClusterHistory) -> Vec<RecordedEvent> {
+pub(crate) fn merge(history: &ClusterHistory) -> ServerRecording {
     let mut processes = Vec::new();
     for server in &history.servers {
         let read_us = server.read_unix_us.cast_signed();
@@ -44,21 +51,36 @@ pub(crate) fn merge(history: &ClusterHistory) -> Vec<RecordedEvent> {
             is_running: it.is_running,
             events:
                 it.events.iter().map(|it| (read_us.saturating_sub(it.age_us), &it.event)).collect(),
+            store:
+                it.store.iter().map(|it| (read_us.saturating_sub(it.age_us), &it.event)).collect(),
             shift_us: None,
         }));
     }
     align(&mut processes);
     let mut events = Vec::from_iter(processes.iter().flat_map(|process| {
         process.events.iter().filter_map(|(at_us, event)| {
-            let at_us = at_us.saturating_add(process.shift_us?).try_into().ok();
-            // Beyond this limit, a sum of times could overflow.
-            let at_us = at_us.filter(|it| *it < u64::MAX / 4)?;
+            let at_us = process.corrected(*at_us)?;
             Some(RecordedEvent { at_us, server: process.server, event: (*event).clone() })
         })
     }));
     events.sort_by_key(|it| it.at_us);
     attribute_to_ensemble(&mut events);
-    events
+    let mut store = Vec::from_iter(processes.iter().flat_map(|process| {
+        process.store.iter().filter_map(|(at_us, event)| {
+            let at_us = process.corrected(*at_us)?;
+            Some(RecordedStoreEvent { at_us, server: process.server, event: (*event).clone() })
+        })
+    }));
+    store.sort_by_key(|it| it.at_us);
+    ServerRecording { events, store, ..Default::default() }
+}
+
+impl Process<'_> {
+    fn corrected(&self, at_us: i64) -> Option<u64> {
+        let at_us = at_us.saturating_add(self.shift_us?).try_into().ok();
+        // Beyond this limit, a sum of times could overflow.
+        at_us.filter(|it| *it < u64::MAX / 4)
+    }
 }
 
 fn align(processes: &mut [Process<'_>]) {
@@ -96,35 +118,58 @@ fn align(processes: &mut [Process<'_>]) {
 /// For each pair of processes, the shortest time from a cause in the first to its effect in the
 /// second. It is negative if their clocks contradict that order.
 fn shortest_lags(processes: &[Process<'_>]) -> BTreeMap<(usize, usize), i64> {
+    let mut events = processes.iter().flat_map(|it| &it.events);
+    let has_switched = events.any(|it| match it.1 {
+        Event::Elected { epoch } | Event::ControllerFollowed { epoch, .. } => epoch.generation > 1,
+        event => matches!(event, Event::SwitchStep { .. }),
+    });
     let all = || {
         let indexed = processes.iter().enumerate();
         indexed.flat_map(|(index, it)| {
-            it.events.iter().map(move |(at_us, event)| (index, it.server, *at_us, *event))
+            it.events.iter().scan(None, move |generation, (at_us, event)| {
+                if let Event::Elected { epoch } | Event::ControllerFollowed { epoch, .. } = event {
+                    *generation = Some(epoch.generation);
+                }
+                Some((index, it.server, *at_us, *event, generation.filter(|_| has_switched)))
+            })
         })
     };
     let mut sent = BTreeMap::new();
-    for (index, server, at_us, event) in all() {
+    for (index, server, at_us, event, generation) in all() {
         let message = match *event {
             Event::Committed { position, .. } => Message::Commit(position),
-            Event::VoteRequested { voter, term, pre_vote: false } => {
-                Message::VoteRequest { candidate: server, voter: Server::Controller(voter), term }
+            Event::VoteRequested { voter, term, pre_vote: false }
+                if generation.is_some() || !has_switched =>
+            {
+                let voter = Server::Controller(voter);
+                Message::VoteRequest { candidate: server, voter, term, generation }
             }
             _ => continue,
         };
         sent.entry(message).or_insert((index, at_us));
     }
     let mut lags = BTreeMap::new();
-    for (index, server, at_us, event) in all() {
+    for (index, server, at_us, event, generation) in all() {
         let message = match *event {
             Event::MetadataApplied { position, .. } => Message::Commit(position),
             Event::Voted { candidate, term, pre_vote: false, .. } => Message::VoteRequest {
                 candidate: Server::Controller(candidate),
                 voter: server,
                 term,
+                generation,
             },
             _ => continue,
         };
-        if let Some((cause, sent_us)) = sent.get(&message) {
+        // A message that waited for a paused process says nothing about its clock.
+        let has_waited = |sent_us: i64| {
+            let mut own = processes[index].events.iter();
+            LAG_MAX_US < at_us.saturating_sub(sent_us)
+                && own.any(|it| {
+                    matches!(it.1, Event::WasPaused { .. })
+                        && it.0.abs_diff(at_us) < LAG_MAX_US.unsigned_abs()
+                })
+        };
+        if let Some((cause, sent_us)) = sent.get(&message).filter(|it| !has_waited(it.1)) {
             let lag = lags.entry((*cause, index)).or_insert(i64::MAX);
             *lag = at_us.saturating_sub(*sent_us).min(*lag);
         }

@@ -174,7 +174,11 @@ pub(crate) fn add_takeover_steps(
         let phase = match takeover.event {
             Event::ServingAgain { .. } => {
                 let is_back = |it: &&RecordedEvent| {
-                    it.server == winner && matches!(it.event, Event::Resumed | Event::Repaired)
+                    it.server == winner
+                        && matches!(
+                            it.event,
+                            Event::Resumed | Event::Repaired | Event::WasPaused { .. }
+                        )
                 };
                 let back = before.iter().rfind(is_back);
                 milestones.extend(back.map(|it| Milestone::new(OutagePhase::Downtime, it, &[])));

@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 
 use recorder::{
     BrokerFailure, CommitCause, ElectionTrigger, EnsembleState, Event, ResignationCause, Server,
+    StoreEvent,
 };
+use serde::Serialize;
 use util::words::capitalize;
 
 use crate::control::{
-    MetadataCommit, add_detection_steps, add_reconnection_step, add_takeover_steps, load_after,
-    takeover_epoch, waited_for_store, while_active,
+    MetadataCommit, add_detection_steps, add_reconnection_step, add_takeover_steps, takeover_epoch,
+    waited_for_store, while_active,
 };
 use crate::path::{CriticalPathBuilder, Outage, OutagePhase};
-use crate::recording::{RecordedEvent, events_between};
+use crate::recording::{RecordedEvent, ServerRecording, events_between};
 use crate::store::{self, store_milestones};
+use crate::terms::Interruption;
 
 /// If a broker's last heartbeat came at most this long after a controller became active, the broker's
 /// failure and the controller failover are reported as one incident.
@@ -24,10 +27,31 @@ const EFFECT_US: u64 = 10_000_000;
 const IDLE_US: u64 = 1_000_000;
 /// How long before a failure a controller may have renewed its ZooKeeper session for the last time.
 const RENEWAL_US: u64 = 500_000;
+/// How long after an election has begun a broker may still hear from the previous controller.
+const LAST_WORD_US: u64 = 150_000;
 const UNKNOWN_START: &str =
     "No server recorded when this began: the outage was longer than its steps.";
 
+/// What an incident interrupted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum IncidentKind {
+    /// A broker, the active controller or the metadata store failed, and was replaced or came back.
+    Failover,
+    /// The active controller passed its leadership on.
+    Handover,
+    /// Requests waited for a server that kept its role.
+    Stall,
+    /// Partitions had no leader or too few in-sync replicas.
+    Partitions,
+    Switch,
+}
+
 pub(crate) struct Failover {
+    pub kind: IncidentKind,
+    pub is_planned: bool,
+    /// Whether it is a broker's failover that includes one of the controller.
+    pub has_takeover: bool,
     pub title: String,
     /// The servers that failed.
     pub failed: Vec<Server>,
@@ -38,9 +62,17 @@ pub(crate) struct Failover {
 }
 
 impl Failover {
-    fn new(title: String, failed: Vec<Server>, began_us: u64) -> Self {
+    pub(crate) fn new(
+        kind: IncidentKind,
+        title: String,
+        failed: Vec<Server>,
+        began_us: u64,
+    ) -> Self {
         let outage = Outage { fault_us: began_us, from_us: began_us, to_us: u64::MAX };
         Self {
+            kind,
+            is_planned: false,
+            has_takeover: false,
             title,
             failed,
             began_us,
@@ -51,7 +83,8 @@ impl Failover {
 }
 
 /// The failover that follows the `BrokerFailed` event at `index`.
-pub(crate) fn of_broker(events: &[RecordedEvent], index: usize) -> Option<Failover> {
+pub(crate) fn of_broker(recording: &ServerRecording, index: usize) -> Option<Failover> {
+    let events = &recording.events[..];
     let failed = &events[index];
     let Event::BrokerFailed { broker, cause, silent_ms } = failed.event else { return None };
     let later = &events[index + 1..];
@@ -76,7 +109,8 @@ pub(crate) fn of_broker(events: &[RecordedEvent], index: usize) -> Option<Failov
     // A new controller starts every session again, so the broker may have been silent for longer.
     let takeover = events[..index].iter().rposition(|it| takeover_epoch(it).is_some());
     let takeover = takeover.filter(|it| session_us <= events[*it].at_us + SAME_INCIDENT_US);
-    let earlier = takeover.and_then(|it| of_controller(events, it));
+    let earlier = takeover.and_then(|it| of_controller(recording, it));
+    let earlier = earlier.filter(|it| it.kind == IncidentKind::Failover);
     let earliest_us = match (&earlier, cause) {
         (Some(it), _) => it.began_us.saturating_sub(failed.at_us - session_us + IDLE_US),
         (None, BrokerFailure::Restarted) => failed.at_us.saturating_sub(EFFECT_US),
@@ -90,13 +124,15 @@ pub(crate) fn of_broker(events: &[RecordedEvent], index: usize) -> Option<Failov
     let mut found = match earlier {
         Some(it) => Failover {
             missing: it.missing,
+            has_takeover: true,
             ..Failover::new(
+                IncidentKind::Failover,
                 format!("{}, and {title}", it.title),
                 [servers, it.failed].concat(),
                 began_us.min(it.began_us),
             )
         },
-        None => Failover::new(capitalize(&title), servers, began_us),
+        None => Failover::new(IncidentKind::Failover, capitalize(&title), servers, began_us),
     };
     if cause == BrokerFailure::Restarted && fetched_us.is_none() && found.missing.is_empty() {
         found.missing.push(UNKNOWN_START.into());
@@ -148,88 +184,33 @@ pub(crate) fn of_unknown_cause(events: &[RecordedEvent], index: usize) -> Option
     let began_us =
         fetched_us.filter(|it| learned.at_us <= it + 6 * EFFECT_US).unwrap_or(learned.at_us);
     let title = format!("Broker {broker} was fenced, for an unknown reason");
-    let mut found = Failover::new(title, vec![Server::Broker(broker)], began_us.min(learned.at_us));
+    let mut found = Failover::new(
+        IncidentKind::Failover,
+        title,
+        vec![Server::Broker(broker)],
+        began_us.min(learned.at_us),
+    );
     found.path.extend_to_event(OutagePhase::Unexplained, learned, &[]);
     found.missing.push("The events of the controller that fenced it are missing.".into());
     Some(found)
 }
 
-/// The time without an active controller that the takeover at `index` ended, unless it was planned.
-pub(crate) fn of_controller(events: &[RecordedEvent], index: usize) -> Option<Failover> {
-    let (takeover, epoch) = (&events[index], takeover_epoch(&events[index])?);
-    let loaded = load_after(events, takeover)?;
-    let has_served = |at: &usize| {
-        takeover_epoch(&events[*at]).is_some() && load_after(events, &events[*at]).is_some()
-    };
-    let previous = (0..index).rfind(has_served);
-    // The failed controller's own events may be missing, but a broker registered with it.
-    let registered = events[..index].iter().rposition(|it| it.event == Event::ControllerConnected);
-    let served = previous.max(registered)?;
-    let before = &events[served + 1..index];
-    let resigned = before.iter().find_map(|it| match it.event {
-        Event::Resigned { cause, .. } => Some((it, cause)),
-        _ => None,
-    });
-    let lost_store =
-        resigned.filter(|it| it.1 == ResignationCause::StoreUnavailable).map(|it| it.0);
-    let is_planned = resigned.is_some_and(|it| {
-        matches!(it.1, ResignationCause::Shutdown | ResignationCause::ModeSwitch)
-    });
-    let is_detected = before.iter().any(|it| matches!(it.event, Event::ElectionStarted { cause } if cause != ElectionTrigger::Takeover));
-    let last_active = previous.map(|it| events[it].server);
-    let has_crashed = resigned.is_none()
-        && before.iter().any(|it| Some(it.server) == last_active && it.event == Event::Started);
-    // A raft leader that hands over its leadership is also without a quorum for a moment.
-    let is_disconnected =
-        before.iter().any(|it| matches!(it.event, Event::ZookeeperDisconnected { .. }));
-    let has_waited = lost_store.is_some_and(|it| it.server == takeover.server || is_disconnected);
-    if is_planned || !is_detected && !has_crashed && !has_waited {
+/// The time without a serving controller that the takeover at `index` ended, unless that of a switch.
+pub(crate) fn of_controller(recording: &ServerRecording, index: usize) -> Option<Failover> {
+    let events = &recording.events[..];
+    let gap = Interruption::ended_at(events, index)?;
+    let Interruption { takeover, epoch, loaded, served, .. } = gap;
+    if gap.resigned.is_some_and(|it| it.1 == ResignationCause::ModeSwitch) {
         return None;
     }
     let after = events_between(events, takeover.at_us, takeover.at_us + EFFECT_US);
     let connected = after.iter().find(|it| it.event == Event::ControllerConnected);
     let until_us = connected.map_or(takeover.at_us, |it| it.at_us + IDLE_US);
-    let contact_us =
-        last_contact_us(events_between(events, events[served].at_us, until_us), takeover);
-    let first_sign = before.iter().find(|it| match it.event {
-        Event::Started => has_crashed,
-        Event::Resigned { .. } | Event::ElectionStarted { .. } => true,
-        _ => false,
-    });
-    let sign_us = first_sign.map_or(takeover.at_us, |it| it.at_us);
-    let has_exited = first_sign.is_some_and(|it| {
-        it.event == Event::ElectionStarted { cause: ElectionTrigger::ProcessExited }
-    });
-    let began_us = contact_us.filter(|_| !has_exited).unwrap_or(sign_us).min(sign_us);
-    let silence_us = lost_store.and_then(|it| store_silence_us(before, it));
-    let began_us = silence_us.map_or(began_us, |it| it.min(began_us));
-    let lost = before.iter().find_map(|it| match it.event {
-        Event::ControllerLost { controller } => Some(Server::Controller(controller)),
-        _ => None,
-    });
-    let is_store = lost_store.is_some_and(|it| {
-        it.server == takeover.server || waited_for_store(before, began_us, takeover.server)
-    });
-    // A controller that went silent towards ZooKeeper and the brokers at once worked until the later
-    // of its last contacts.
-    let later_us =
-        contact_us.filter(|it| (began_us..sign_us.min(began_us + RENEWAL_US)).contains(it));
-    let began_us = later_us.filter(|_| !is_store).unwrap_or(began_us);
-    let mut found = match (is_store, lost_store.map(|it| it.server).or(lost).or(last_active)) {
-        (true, _) => {
-            let [old, new] = [began_us, takeover.at_us]
-                .map(|at_us| ensemble_leader(events, at_us).map(|it| it.server));
-            let failed = Vec::from_iter(old.filter(|_| old != new));
-            Failover::new("The metadata store was unavailable".into(), failed, began_us)
-        }
-        (false, Some(old)) => {
-            Failover::new(capitalize(&format!("{old} failed")), vec![old], began_us)
-        }
-        (false, None) => Failover::new("The active controller failed".into(), Vec::new(), began_us),
+    let contact_us = last_contact_us(events_between(events, served.at_us, until_us), takeover);
+    let mut found = match of_failure(recording, &gap, contact_us) {
+        Some(found) => found,
+        None => of_handover(&gap, contact_us),
     };
-    if contact_us.is_none() && first_sign.is_some_and(|it| it.event == Event::Started) {
-        found.missing.push(UNKNOWN_START.into());
-    }
     add_takeover_steps(&mut found.path, events, epoch, loaded.at_us);
     match connected {
         Some(connected) => add_reconnection_step(&mut found.path, events, connected),
@@ -238,6 +219,119 @@ pub(crate) fn of_controller(events: &[RecordedEvent], index: usize) -> Option<Fa
         }
     }
     Some(found)
+}
+
+/// A term that ended without a failure that any server detected.
+fn of_handover(gap: &Interruption<'_>, contact_us: Option<u64>) -> Failover {
+    let (takeover, shutdown) = (gap.takeover, gap.shutdown());
+    let is_election = |it: &&RecordedEvent| match it.event {
+        Event::VoteRequested { term, pre_vote: false, .. } => term == gap.epoch.term,
+        Event::ElectionStarted { .. } => takeover.at_us < it.at_us + IDLE_US,
+        _ => false,
+    };
+    let election = gap.between.iter().filter(|it| it.server == takeover.server).find(is_election);
+    let signs = [gap.resigned.map(|it| it.0).or(shutdown), election].into_iter().flatten();
+    let began_us = signs.fold(takeover.at_us, |first, it| first.min(it.at_us));
+    // A controller that receives no heartbeats passes its leadership on too.
+    let unheard_us = contact_us.filter(|it| shutdown.is_none() && it + 2 * IDLE_US < began_us);
+    let who = gap.previous.map_or("the active controller".into(), |it| it.to_string());
+    let what = match (shutdown, unheard_us) {
+        (Some(_), _) => "shut down",
+        (None, Some(_)) => "lost contact with the brokers",
+        (None, None) => "handed over its leadership",
+    };
+    let title = capitalize(&format!("{who} {what}"));
+    let found =
+        Failover::new(IncidentKind::Handover, title, Vec::new(), unheard_us.unwrap_or(began_us));
+    Failover { is_planned: unheard_us.is_none(), ..found }
+}
+
+/// A term that ended because its controller or its store failed. `contact_us` is when a broker last
+/// heard from that controller.
+fn of_failure(
+    recording: &ServerRecording,
+    gap: &Interruption<'_>,
+    contact_us: Option<u64>,
+) -> Option<Failover> {
+    let Interruption { takeover, previous, between, resigned, .. } = *gap;
+    let lost_store =
+        resigned.filter(|it| it.1 == ResignationCause::StoreUnavailable).map(|it| it.0);
+    // What a controller sends when it resumes does not shorten its pause.
+    let paused_us = gap.pause_start_us(&recording.events);
+    let contact_us = contact_us.into_iter().chain(paused_us).min();
+    // An election that the controller outlasted, or one of a switch's target, did not end its term.
+    let is_election = |it: &RecordedEvent| {
+        matches!(it.event, Event::ElectionStarted { .. })
+            && contact_us.is_none_or(|contact_us| contact_us < it.at_us + LAST_WORD_US)
+    };
+    let planned = Event::ElectionStarted { cause: ElectionTrigger::Takeover };
+    let is_detected =
+        paused_us.is_some() || between.iter().any(|it| is_election(it) && it.event != planned);
+    let restart = gap.of_previous().find(|it| it.event == Event::Started && resigned.is_none());
+    // A raft leader that hands over its leadership is also without a quorum for a moment.
+    let is_disconnected =
+        between.iter().any(|it| matches!(it.event, Event::ZookeeperDisconnected { .. }));
+    let has_waited = lost_store.is_some_and(|it| it.server == takeover.server || is_disconnected);
+    let is_again = previous == Some(takeover.server);
+    if gap.shutdown().is_some() || !is_detected && restart.is_none() && !has_waited && !is_again {
+        return None;
+    }
+    let signs = [resigned.map(|it| it.0), restart, between.iter().find(|it| is_election(it))];
+    let first_sign = signs.into_iter().flatten().min_by_key(|it| it.at_us);
+    let sign_us = first_sign.map_or(takeover.at_us, |it| it.at_us);
+    let has_exited = first_sign.is_some_and(|it| {
+        it.event == Event::ElectionStarted { cause: ElectionTrigger::ProcessExited }
+    });
+    let began_us = contact_us.filter(|_| !has_exited).unwrap_or(sign_us).min(sign_us);
+    let silence_us = lost_store.and_then(|it| last_response_us(recording, between, it));
+    let began_us = silence_us.map_or(began_us, |it| it.min(began_us));
+    let is_store = paused_us.is_none()
+        && lost_store.is_some_and(|it| {
+            it.server == takeover.server || waited_for_store(between, began_us, takeover.server)
+        });
+    // A controller that went silent towards ZooKeeper and the brokers at once worked until the later
+    // of its last contacts.
+    let later_us =
+        contact_us.filter(|it| (began_us..sign_us.min(began_us + RENEWAL_US)).contains(it));
+    let began_us = later_us.filter(|_| !is_store).unwrap_or(began_us);
+    let (title, failed) = match (is_store, previous) {
+        (true, _) => {
+            let [old, new] = [began_us, takeover.at_us]
+                .map(|at_us| ensemble_leader(&recording.events, at_us).map(|it| it.server));
+            let failed = Vec::from_iter(old.filter(|_| old != new));
+            ("The metadata store was unavailable".into(), failed)
+        }
+        (false, Some(old)) if is_again && paused_us.is_some() => {
+            (capitalize(&format!("{old} was paused")), vec![old])
+        }
+        (false, Some(old)) => (capitalize(&format!("{old} failed")), vec![old]),
+        (false, None) => ("The active controller failed".into(), Vec::new()),
+    };
+    let mut found = Failover::new(IncidentKind::Failover, title, failed, began_us);
+    if contact_us.is_none() && first_sign.is_some_and(|it| it.event == Event::Started) {
+        found.missing.push(UNKNOWN_START.into());
+    }
+    Some(found)
+}
+
+/// When the store last worked for the controller that gave up waiting for it with `resigned`.
+fn last_response_us(
+    recording: &ServerRecording,
+    between: &[RecordedEvent],
+    resigned: &RecordedEvent,
+) -> Option<u64> {
+    let silence_us = store_silence_us(between, resigned);
+    let own = recording.store.iter().filter(|it| it.server == resigned.server);
+    let mut uncommitted_us = None;
+    for it in own.rev().skip_while(|it| resigned.at_us < it.at_us) {
+        match it.event {
+            StoreEvent::ZnodesWritten { .. } => return Some(silence_us?.max(it.at_us)),
+            StoreEvent::RaftAppended { .. } => uncommitted_us = Some(it.at_us),
+            StoreEvent::RaftCommitted { .. } | StoreEvent::Discarded => break,
+            _ => {}
+        }
+    }
+    silence_us.or(uncommitted_us)
 }
 
 /// The election in the ensemble that ended at `index`, which the active controller outlasted.
@@ -262,7 +356,7 @@ pub(crate) fn of_ensemble(events: &[RecordedEvent], index: usize) -> Option<Fail
     let until_us =
         connection.filter(|it| it.event == Event::ZookeeperReconnected).unwrap_or(elected).at_us;
     let title = format!("The ensemble replaced its leader, {}", old.server);
-    let mut found = Failover::new(title, vec![old.server], began_us);
+    let mut found = Failover::new(IncidentKind::Failover, title, vec![old.server], began_us);
     found.path.extend_through(store_milestones(events, active, began_us, until_us));
     (old.event != elected.event && began_us < until_us).then_some(found)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use recorder::{Event, ReplicaSample, Server};
+use recorder::{Event, ReplicaSample, Server, StoreEvent};
 use serde::Serialize;
 
 /// The tolerated error of an event's timestamp after conversion to the lab's clock.
@@ -28,6 +28,14 @@ impl RecordedEvent {
     }
 }
 
+/// An event of a metadata store, and the controller that recorded it.
+#[derive(Clone, Debug)]
+pub struct RecordedStoreEvent {
+    pub at_us: u64,
+    pub server: Server,
+    pub event: StoreEvent,
+}
+
 /// The servers' recorded events. Times are in microseconds on one clock.
 #[derive(Debug, Default)]
 pub struct ServerRecording {
@@ -35,9 +43,44 @@ pub struct ServerRecording {
     pub events: Vec<RecordedEvent>,
     /// The events from before the clock's start that say who led. Their time is 0.
     pub earlier: Vec<RecordedEvent>,
+    /// The events of the controllers' stores, in chronological order.
+    pub store: Vec<RecordedStoreEvent>,
     pub samples: BTreeMap<Server, Vec<(u64, Vec<ReplicaSample>)>>,
     /// Whether some server events were dropped because a buffer was full.
     pub overflowed: bool,
+}
+
+impl ServerRecording {
+    /// Whether the store of `generation` is ZooKeeper, if the events show that.
+    pub(crate) fn is_zookeeper(&self, generation: u32) -> Option<bool> {
+        let mut events = self.earlier.iter().chain(&self.events);
+        let of_switch = events.clone().find_map(|it| match &it.event {
+            Event::SwitchStep { generation: of, to: Some(to), .. } => {
+                // A switch changes the mode, so it also shows that of the previous generation.
+                let distance = of.checked_sub(generation).filter(|it| *it <= 1)?;
+                Some((to == "zookeeper") == (distance == 0))
+            }
+            _ => None,
+        });
+        let of_store = || {
+            let mut own = self.store.iter().filter(|it| it.event.generation() == Some(generation));
+            own.find_map(|it| match it.event {
+                StoreEvent::ZnodesWritten { .. } | StoreEvent::ZnodesRead { .. } => Some(true),
+                StoreEvent::Copied { .. } => None,
+                _ => Some(false),
+            })
+        };
+        // An older release shows it only by how a controller of that generation was elected.
+        let of_election = || {
+            let mut last = None;
+            events.find_map(|it| {
+                last = it.uses_zookeeper().or(last);
+                matches!(it.event, Event::Elected { epoch } if epoch.generation == generation)
+                    .then_some(last)?
+            })
+        };
+        of_store().or(of_switch).or_else(of_election)
+    }
 }
 
 /// The time that the timelines cover, on the clock of the events.

@@ -1,9 +1,11 @@
-//! Derives each server's role over time from the events.
+//! Derives each server's role over time, from its own events and samples alone.
+//!
+//! A server that is isolated or paused therefore keeps the role that it believes it has.
 
 use std::collections::BTreeMap;
 
 use recorder::{
-    BrokerFailure, ElectionTrigger, EnsembleState, Event, ReplicaSample, ResignationCause, Server,
+    ElectionTrigger, EnsembleState, Epoch, Event, ReplicaSample, ResignationCause, Server,
 };
 use serde::{Deserialize, Serialize};
 use util::words::count_with_noun;
@@ -32,14 +34,14 @@ pub struct RoleChange {
     pub label: String,
 }
 
-#[derive(Default)]
-struct Roles {
+struct Roles<'a> {
+    recording: &'a ServerRecording,
     changes: BTreeMap<Server, Vec<(u64, Role, String)>>,
-    /// Whether the controllers are elected through ZooKeeper, where a term is called an epoch.
-    is_zookeeper: bool,
+    /// The generation that serves. The elections in the target of a switch change no role.
+    generation: Option<u32>,
 }
 
-/// A broker's role is that for `partition`. Without one, it is whether it gains or loses leaders.
+/// A broker's role is that for `partition`. Without one, it is whether it leads any that change.
 pub(crate) fn role_changes(
     recording: &ServerRecording,
     window: Window,
@@ -52,18 +54,16 @@ pub(crate) fn role_changes(
     });
     let mut samples = Vec::from_iter(samples.filter(|it| it.0 <= window.end_us));
     samples.sort_by_key(|it| it.0);
-    let (mut roles, mut samples) = (Roles::default(), samples.into_iter().peekable());
+    let mut roles = Roles { recording, changes: BTreeMap::new(), generation: None };
+    let mut samples = samples.into_iter().peekable();
     let events = recording.earlier.iter().chain(&recording.events);
     for it in events.take_while(|it| it.at_us <= window.end_us) {
         while let Some((at_us, server, sample)) = samples.next_if(|sample| sample.0 < it.at_us) {
             roles.apply_sample(at_us, server, sample);
         }
         match it.server {
-            Server::Broker(_) => roles.apply_to_broker(it, partition),
-            Server::Controller(_) => {
-                roles.apply_to_controller(it);
-                roles.apply_controllers_view_of_brokers(it, window, partition);
-            }
+            Server::Broker(_) => roles.apply_to_broker(it, window, partition),
+            Server::Controller(_) => roles.apply_to_controller(it),
             Server::ZooKeeper(_) => roles.apply_to_zookeeper(it),
         }
     }
@@ -80,7 +80,7 @@ pub(crate) fn role_changes(
     roles.changes.into_iter().map(|(server, changes)| (server, visible(changes))).collect()
 }
 
-impl Roles {
+impl Roles<'_> {
     fn set(&mut self, at_us: u64, server: Server, role: Role, label: impl Into<String>) {
         let (changes, label) = (self.changes.entry(server).or_default(), label.into());
         if changes.last().is_none_or(|it| (it.1, &it.2) != (role, &label)) {
@@ -93,7 +93,9 @@ impl Roles {
     }
 
     fn apply_sample(&mut self, at_us: u64, server: Server, sample: ReplicaSample) {
-        if !matches!(self.role(server), Role::Fenced | Role::Down) {
+        // A fenced broker still follows.
+        let role = self.role(server);
+        if role != Role::Down && (role != Role::Fenced || sample.is_leader) {
             self.set_replica(at_us, server, sample.is_leader, sample.leader_epoch);
         }
     }
@@ -109,100 +111,92 @@ impl Roles {
 
     fn apply_to_broker(
         &mut self,
-        RecordedEvent { at_us, server, event }: &RecordedEvent,
-        partition: Option<i32>,
-    ) {
-        match event {
-            Event::Exited => self.set(*at_us, *server, Role::Down, "down"),
-            Event::Started => self.set(*at_us, *server, Role::Fenced, "starting"),
-            Event::PartitionChanged { partition: id, after, .. } if Some(id.index) == partition => {
-                self.set_replica(*at_us, *server, true, after.leader_epoch);
-            }
-            _ => {}
-        }
-    }
-
-    fn apply_controllers_view_of_brokers(
-        &mut self,
         recorded: &RecordedEvent,
         window: Window,
         partition: Option<i32>,
     ) {
-        let at_us = recorded.at_us;
-        let is_shown =
-            partition.is_none() && (window.fault_us..=window.resumed_us).contains(&at_us);
-        match recorded.event {
-            Event::BrokerFailed { broker, cause: BrokerFailure::ProcessExited, .. } => {
-                self.set(at_us, Server::Broker(broker), Role::Down, "down");
+        let RecordedEvent { at_us, server, event } = recorded;
+        let (role, label) = match *event {
+            Event::Exited => (Role::Down, "down".into()),
+            Event::Started => (Role::Fenced, "starting".into()),
+            Event::FencingLearned { is_fenced: true } => (Role::Fenced, "fenced".into()),
+            Event::FencingLearned { is_fenced: false } if self.role(*server) != Role::Leader => {
+                (Role::Follower, "running".into())
             }
-            Event::BrokerFenced { broker } if self.role(Server::Broker(broker)) != Role::Down => {
-                self.set(at_us, Server::Broker(broker), Role::Fenced, "fenced");
+            // An older release does not record that it was unfenced.
+            Event::ControllerConnected if !self.records_fencing(*server) => {
+                (Role::Follower, "running".into())
             }
-            Event::BrokerUnfenced { broker } => {
-                let label = if partition.is_some() { "follower" } else { "running" };
-                self.set(at_us, Server::Broker(broker), Role::Follower, label);
+            Event::PartitionChanged { partition: ref id, ref after, .. }
+                if Some(id.index) == partition =>
+            {
+                return self.set_replica(*at_us, *server, true, after.leader_epoch);
             }
-            Event::LeadersMoved { from, to, partitions } if is_shown => {
-                let count = count_with_noun(partitions, "partition");
-                if let Some(to) = to {
-                    self.set(
-                        at_us,
-                        Server::Broker(to),
-                        Role::Leader,
-                        format!("new leader of {count}"),
-                    );
-                }
-                // Only the move shows that the failed broker was a leader.
-                let old = from.and_then(|it| self.changes.get_mut(&Server::Broker(it)));
-                let old = old.and_then(|it| it.iter_mut().rfind(|it| it.1 == Role::Follower));
-                old.into_iter()
-                    .for_each(|it| (it.1, it.2) = (Role::Leader, "partition leader".into()));
+            Event::MetadataApplied { leading: leading @ 1.., .. }
+                if partition.is_none() && (window.fault_us..=window.resumed_us).contains(at_us) =>
+            {
+                (Role::Leader, format!("leads {}", count_with_noun(leading, "changed partition")))
             }
-            _ => {}
-        }
+            _ => return,
+        };
+        self.set(*at_us, *server, role, label);
     }
 
-    fn apply_to_controller(&mut self, recorded: &RecordedEvent) {
-        let RecordedEvent { at_us, server, event } = recorded;
-        self.is_zookeeper = recorded.uses_zookeeper().unwrap_or(self.is_zookeeper);
-        let unit = if self.is_zookeeper { "epoch" } else { "term" };
+    fn records_fencing(&self, server: Server) -> bool {
+        let mut events = self.recording.earlier.iter().chain(&self.recording.events);
+        events.any(|it| it.server == server && matches!(it.event, Event::FencingLearned { .. }))
+    }
+
+    fn apply_to_controller(&mut self, RecordedEvent { at_us, server, event }: &RecordedEvent) {
+        if let Event::Elected { epoch } | Event::ControllerFollowed { epoch, .. } = event {
+            self.generation = self.generation.max(Some(epoch.generation));
+        }
+        let is_zookeeper = |generation| self.recording.is_zookeeper(generation);
+        // ZooKeeper mode calls a term an epoch.
+        let term = |Epoch { generation, term }| match is_zookeeper(generation) {
+            Some(true) => format!("epoch {term}"),
+            _ => format!("term {term}"),
+        };
+        let is_standby = self.role(*server) != Role::Leader;
+        let may_elect = |in_zookeeper: bool| {
+            is_standby && self.generation.and_then(is_zookeeper) != Some(!in_zookeeper)
+        };
         let (role, label) = match *event {
             Event::Exited => (Role::Down, "down".into()),
             Event::Elected { epoch } | Event::ServingAgain { epoch } => {
-                let servers = Vec::from_iter(self.changes.keys().copied());
-                for other in servers.into_iter().filter(|it| it != server) {
-                    match (other, self.role(other)) {
-                        (Server::Controller(_), Role::Candidate | Role::Fenced) => {
-                            self.set(*at_us, other, Role::Follower, "standby")
-                        }
-                        (Server::Controller(_), Role::Leader) => {
-                            self.set(*at_us, other, Role::Fenced, "replaced")
-                        }
-                        _ => {}
-                    }
-                }
-                (Role::Leader, format!("active controller, {unit} {epoch}"))
+                (Role::Leader, format!("active controller, {}", term(epoch)))
             }
             Event::Resigned { cause: ResignationCause::StoreUnavailable, epoch } => {
-                (Role::Fenced, format!("waits for its store, {unit} {epoch}"))
+                let what = match is_zookeeper(epoch.generation) {
+                    Some(false) => "has no majority",
+                    _ => "waits for its store",
+                };
+                (Role::Fenced, format!("{what}, {}", term(epoch)))
             }
             Event::Started | Event::Resigned { .. } => (Role::Follower, "standby".into()),
+            Event::ControllerFollowed { epoch, .. } => {
+                (Role::Follower, format!("standby, {}", term(epoch)))
+            }
             Event::ControllerLost { .. } | Event::ZookeeperConnected
                 if matches!(self.role(*server), Role::Fenced | Role::Unknown) =>
             {
                 (Role::Follower, "standby".into())
             }
             Event::ElectionStarted { cause }
-                if self.is_zookeeper || cause == ElectionTrigger::Timeout =>
+                if match cause {
+                    ElectionTrigger::Timeout => may_elect(false),
+                    ElectionTrigger::ProcessExited => {
+                        is_standby && self.generation.and_then(is_zookeeper) == Some(true)
+                    }
+                    _ => may_elect(true),
+                } =>
             {
                 (Role::Candidate, "candidate".into())
             }
-            Event::VoteRequested { term, pre_vote: false, .. }
-                if self.role(*server) != Role::Leader =>
-            {
+            Event::VoteRequested { term, pre_vote: false, .. } if may_elect(false) => {
                 (Role::Candidate, format!("candidate, term {term}"))
             }
-            Event::Voted { term, pre_vote: false, granted: true, .. } => {
+            Event::Voted { term, pre_vote: false, granted: true, .. } if may_elect(false) => {
                 (Role::Follower, format!("standby, term {term}"))
             }
             _ => return,

@@ -5,6 +5,8 @@ use util::words::capitalize;
 
 use crate::arrows::Arrow;
 use crate::path::{CriticalPathStep, CriticalPathSteps, OutagePhase};
+use crate::store_events::StoreMoment;
+use crate::switch::{FREEZE, STEPS, SwitchReplay};
 use crate::timelines::{PlaybackTimelines, ServerTimeline};
 
 /// The order of the lanes, by the start of their names.
@@ -22,6 +24,9 @@ pub struct Story {
     pub steps: Vec<StoryStep>,
     /// Sentences on what was not recorded.
     pub missing: Vec<String>,
+    pub store: Vec<StoreMoment>,
+    /// For a mode switch, what clients measured meanwhile, as far as that is known.
+    pub switch: Option<Vec<String>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -89,7 +94,22 @@ impl Story {
             missing: Vec::from_iter(
                 timelines.is_partial.then(|| "Some events are not shown.".into()),
             ),
+            store: timelines.store.clone(),
+            switch: None,
         }
+    }
+
+    pub fn of_switch(switch: &SwitchReplay) -> Self {
+        let (before, during) = switch.steps.steps.split_at(FREEZE.min(switch.steps.steps.len()));
+        let [lead_in, path] = [before, during].map(|it| CriticalPathSteps { steps: it.into() });
+        let origin = "the start of the switch";
+        let mut story = Self::new(origin, &switch.timelines, &lead_in, &path, |_| None);
+        for ((step, source), (_, name, _)) in
+            story.steps.iter_mut().zip(&switch.steps.steps).zip(STEPS)
+        {
+            (step.name, step.sentence) = (name, source.event.clone());
+        }
+        Self { switch: Some(switch.client_gaps.clone()), ..story }
     }
 }
 

@@ -1,5 +1,8 @@
 //! Tests of critical paths for which the order of events alone suggests a wrong cause.
 
+mod outages;
+mod replays;
+
 use recorder::{
     AgedEvent, BrokerFailure, ClusterHistory, CommitCause, ElectionTrigger, EnsembleState, Epoch,
     Event, LeaderState, MetadataPosition, PartitionId, ProcessHistory, ResignationCause,

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::arrows::{Arrow, arrows};
 use crate::recording::{ServerRecording, Window, events_between};
 use crate::roles::{RoleChange, role_changes};
+use crate::store_events::{self, StoreMoment};
 
 /// The maximum number of events per timeline. Those nearest to the outage are kept.
 const EVENTS_MAX: usize = 60;
@@ -35,6 +36,9 @@ pub struct PlaybackTimelines {
     /// The votes, commits and session expiries during the outage.
     #[serde(default)]
     pub arrows: Vec<Arrow>,
+    /// What the controllers wrote to their stores around the outage.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub store: Vec<StoreMoment>,
 }
 
 /// The timeline of one server, or of the lab's clients.
@@ -105,6 +109,7 @@ impl PlaybackTimelines {
             lanes: lanes.collect(),
             is_partial: recording.overflowed,
             arrows: arrows(recording, window),
+            store: store_events::select(recording, window),
         }
     }
 
@@ -130,7 +135,9 @@ impl PlaybackTimelines {
 fn is_shown(event: &Event, partition: Option<i32>) -> bool {
     match event {
         Event::VoteRequested { .. } | Event::Voted { .. } => true,
-        Event::Exited | Event::PeerFenced { .. } => false,
+        Event::Exited
+        | Event::PeerFenced { .. }
+        | Event::PartitionsUnavailable { leaderless: 0, under_min_isr: 0, .. } => false,
         _ => {
             event.scope() != EventCategory::Routine
                 && event.partition().is_none_or(|it| Some(it.index) == partition)

@@ -1,11 +1,11 @@
-//! `janus explain`: explains a failover of a running cluster from its servers' recorded events.
+//! `janus explain`: explains an outage of a running cluster from its servers' recorded events.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use critical_path::{Incident, find_incidents};
+use critical_path::{Incident, IncidentKind, find_incidents};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
@@ -14,15 +14,16 @@ use util::words::{count_with_noun, duration};
 use crate::arguments::GlobalOptions;
 use crate::output::Table;
 
-/// Explain a past failover step by step, from the events that the servers recorded
+/// Explain a past outage or mode switch step by step, from the servers' events
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus explain\n  janus explain --list --since 12h\n  \
     janus explain 3 --out incident.html")]
 pub(crate) struct Explain {
-    /// The failover to explain, as numbered by --list; 1 is the latest
-    #[arg(default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
-    number: u32,
-    /// List the failovers instead
+    /// The outage to explain, as numbered by --list; 1 is the latest [default: the latest that is no planned
+    /// handover between controllers]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    number: Option<u32>,
+    /// List the outages instead
     #[arg(long, conflicts_with_all = ["number", "out"])]
     list: bool,
     /// How far back to look, such as 30m or 48h [default: as far as the events reach]
@@ -42,21 +43,26 @@ impl Explain {
         let mut incidents = find_incidents(&history);
         incidents.retain(|it| oldest_ms <= it.began_unix_ms as f64 + it.duration_ms);
         incidents.reverse();
-        let incident = incidents.get(self.number as usize - 1).filter(|_| !self.list);
+        let is_routine = |it: &Incident| it.kind == IncidentKind::Handover && it.is_planned;
+        let latest = incidents.iter().position(|it| !is_routine(it)).unwrap_or(0);
+        let index = self.number.map_or(latest, |it| it as usize - 1);
+        let incident = incidents.get(index).filter(|_| !self.list);
         let Some(incident) = incident else {
             for (server, why) in &history.unread {
                 output.warn(format!("the events of {server} are missing: {why}"));
             }
             if !self.list && !incidents.is_empty() {
-                let count = count_with_noun(incidents.len(), "failover");
+                let count = count_with_noun(incidents.len(), "outage");
                 bail!("the events show only {count}; see `janus explain --list`");
             } else if !self.list {
                 bail!("the events show no failover");
             }
             let entries = (1..).zip(&incidents).map(|(number, it)| {
-                json!({ "number": number, "title": it.title, "began_unix_ms": it.began_unix_ms, "duration_ms": it.duration_ms })
+                json!({ "number": number, "title": it.title, "began_unix_ms": it.began_unix_ms, "duration_ms": it.duration_ms, "kind": it.kind, "is_planned": it.is_planned })
             });
-            let document = json!({ "failovers": Vec::from_iter(entries) });
+            let outages = Vec::from_iter(entries);
+            let failovers = Vec::from_iter(outages.iter().filter(|it| it["kind"] == "failover"));
+            let document = json!({ "outages": outages, "failovers": failovers });
             return Ok(output.print_json_or_table(&document, || list(&incidents))?);
         };
         output.print_json_or_table(incident, || steps(incident))?;
@@ -72,9 +78,10 @@ impl Explain {
 }
 
 fn list(incidents: &[Incident]) -> Table {
-    let mut table = Table::new(["number", "began", "took", "what"]);
+    let mut table = Table::new(["number", "began", "took", "what", "planned"]);
     for (number, it) in (1u32..).zip(incidents) {
-        table.add_row([number.to_string(), began(it), rounded(it.duration_ms), it.title.clone()]);
+        let (took, planned) = (rounded(it.duration_ms), if it.is_planned { "yes" } else { "no" });
+        table.add_row([number.to_string(), began(it), took, it.title.clone(), planned.into()]);
     }
     table
 }
@@ -82,7 +89,8 @@ fn list(incidents: &[Incident]) -> Table {
 fn steps(incident: &Incident) -> Table {
     let mut table = Table::new(["phase", "took", "until", "bounded by"]);
     let (title, took) = (&incident.title, rounded(incident.duration_ms));
-    table.set_title(format!("{title} at {}. The failover took {took}.", began(incident)));
+    let phrase = incident.duration_phrase();
+    table.set_title(format!("{title} at {}. {phrase} {took}.", began(incident)));
     for it in &incident.story.steps {
         let bound = it.bounded_by.clone().unwrap_or_default();
         table.add_row([it.name.into(), rounded(it.to_ms - it.from_ms), it.sentence.clone(), bound]);

@@ -12,8 +12,8 @@ use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
 use health::Mode;
 use lab::experiment::{
-    BuiltInExperiment, CAMPAIGNS, Experiment, ExperimentCategory, SUITE, Sweep, TEMPLATE,
-    TimeoutPreset, built_in, line_of_key,
+    BuiltInExperiment, CAMPAIGNS, Experiment, ExperimentCategory, FOR_NEWCOMERS, SUITE, Sweep,
+    TEMPLATE, TimeoutPreset, built_in, line_of_key,
 };
 use lab::load::RECORDS_MAX;
 use lab::run::{LabRunCommand, RunDirectory, RunOptions, RunPlan};
@@ -234,12 +234,14 @@ fn list(output: &Output) -> Result<()> {
 
 /// The table for a terminal. Plain output keeps its columns and order for scripts.
 fn grouped_table(listed: &[ListedExperiment]) -> Table {
+    let rank = |it: &ListedExperiment| FOR_NEWCOMERS.iter().position(|name| *name == it.name);
+    let title = |it: &ListedExperiment| rank(it).map_or(it.group.title(), |_| "start here");
     let mut sorted = Vec::from_iter(listed);
-    sorted.sort_by_key(|it| it.group);
+    sorted.sort_by_key(|it| (rank(it).unwrap_or(usize::MAX), it.group));
     let mut table = Table::new(["group", "experiment", "description", "repeats"]);
-    for group in sorted.chunk_by(|a, b| a.group == b.group) {
+    for group in sorted.chunk_by(|a, b| title(a) == title(b)) {
         for (index, it) in group.iter().enumerate() {
-            let title = if index == 0 { it.group.title() } else { "" };
+            let title = if index == 0 { title(it) } else { "" };
             table.add_row([title.into(), it.name.into(), it.about.clone(), it.repeats.to_string()]);
         }
     }

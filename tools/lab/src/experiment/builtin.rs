@@ -70,6 +70,7 @@ const MORE: &[BuiltInExperiment] = experiments![
     "site-loss": Mixed,
     "rolling-restart": Brokers,
     "broker-replace": Brokers,
+    "live-switch": ModeSwitch,
     "mode-switch": ModeSwitch,
     "switch-kills": ModeSwitch,
     "transactions": Brokers,
@@ -104,6 +105,20 @@ const MORE: &[BuiltInExperiment] = experiments![
     "queue-mode-switch": Queues,
     "lost-response": Applications,
     "application-kill": Applications,
+];
+
+/// The experiments with which `janus lab list` starts, in the order in which to try them.
+pub const FOR_NEWCOMERS: [&str; 10] = [
+    "leader-kill",
+    "leader-pause",
+    "controller-kill",
+    "controller-pause",
+    "quorum-leader-cut",
+    "quorum-lost",
+    "live-switch",
+    "rolling-restart",
+    "acks-loss",
+    "unclean-election",
 ];
 
 /// The experiments that `janus lab run campaigns` repeats many times, with their repeat counts.
@@ -173,7 +188,7 @@ mod tests {
             assert!(experiment.text.starts_with("# "), "{} is not explained", experiment.name);
         }
         Experiment::parse("template", TEMPLATE).unwrap();
-        for (name, _) in CAMPAIGNS {
+        for name in CAMPAIGNS.iter().map(|it| it.0).chain(FOR_NEWCOMERS) {
             assert!(BuiltInExperiment::find(name).is_some(), "there is no experiment {name}");
         }
     }

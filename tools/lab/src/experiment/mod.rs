@@ -21,7 +21,8 @@ mod workload;
 
 pub use self::application::ApplicationConfig;
 pub use builtin::{
-    BuiltInExperiment, CAMPAIGNS, ExperimentCategory, SUITE, TEMPLATE, all as built_in,
+    BuiltInExperiment, CAMPAIGNS, ExperimentCategory, FOR_NEWCOMERS, SUITE, TEMPLATE,
+    all as built_in,
 };
 pub use fault::{BlockedDirection, DiskFault, Fault, FaultDuration, FaultKind, SwitchStep};
 pub use fault_target::{FaultTarget, TargetPartition};

@@ -17,7 +17,7 @@ use crate::run::{
     CriticalPath, HostInfo, Latencies, QuorumElectionStats, ReportedClusterSetup, RunPlan,
     RunResults, TestConditions, cycle::LongestStalls,
 };
-use critical_path::PlaybackTimelines;
+use critical_path::{PlaybackTimelines, SwitchReplay};
 use history::VerdictKind;
 
 /// The final report of a run. The field names are stable, because scripts read them.
@@ -233,6 +233,9 @@ pub struct ReplayedRepeat {
     pub repeat: u32,
     /// Each server's timeline of events, which the HTML report plays back.
     pub replay: PlaybackTimelines,
+    /// The steps of the mode switch, if one was completed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switch: Option<SwitchReplay>,
     /// The chain of server events that determined the outage's duration. `null` if the system's
     /// servers do not record such events.
     #[serde(default)]
@@ -512,6 +515,7 @@ impl SystemReport {
                 Some(ReplayedRepeat {
                     repeat: it.repeat,
                     replay: it.replay.clone()?,
+                    switch: it.switch.clone(),
                     critical_path: it.critical_path.clone(),
                 })
             }),

@@ -1,4 +1,18 @@
-// Everything can be read without this: it adds a copy button and read-outs under the pointer.
+// Everything can be read without this: it adds a table of contents, folds, a copy button and read-outs under the pointer.
+const make = (tag, properties, ...children) => { const it = Object.assign(document.createElement(tag), properties); it.append(...children); return it; };
+const headings = [...document.querySelectorAll('main section > h2')];
+if (headings.length > 3) {
+  const links = headings.map(it => make('a', { href: '#' + it.parentNode.id }, it.textContent));
+  document.querySelector('.hero').after(make('nav', { className: 'contents', ariaLabel: 'Contents' }, make('b', {}, 'Contents'), ...links));
+}
+for (const section of document.querySelectorAll('.folded > section')) {
+  const fold = make('details', {}, make('summary', {}, section.firstChild));
+  section.replaceWith(fold);
+  fold.append(section);
+}
+const unfold = hash => { const fold = document.getElementById(hash.slice(1))?.closest('details'); if (fold) fold.open = true; };
+addEventListener('click', e => unfold(e.target.hash ?? ''));
+unfold(location.hash);
 const tip = Object.assign(document.createElement('div'), { id: 'tip', hidden: true });
 document.body.append(tip);
 const show = (text, e) => {

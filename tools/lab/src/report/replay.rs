@@ -6,7 +6,12 @@ use serde::Serialize;
 
 use super::page::json_script;
 
-const SCRIPT: PreEscaped<&str> = PreEscaped(include_str!("../../../style/replay.js"));
+const SCRIPT: &str = include_str!("../../../style/replay.js");
+/// A page is a single file, so this module takes the place of the line that imports it.
+const STORES: (&str, &str) = (
+    "import { drawStore, storesAt } from './stores.js';",
+    include_str!("../../../style/stores.js"),
+);
 const STYLE: PreEscaped<&str> = PreEscaped(include_str!("../../../style/replay.css"));
 const MOUNT: PreEscaped<&str> = PreEscaped(
     "\nmountReplay(document.getElementById('replay-root'), \
@@ -28,7 +33,7 @@ pub(super) fn render(panels: &[Panel]) -> Markup {
         style { (STYLE) }
         div #replay-root {}
         (json_script("replay-data", &serde_json::json!(panels)))
-        script type="module" { (SCRIPT) (MOUNT) }
+        script type="module" { (PreEscaped(SCRIPT.replacen(STORES.0, STORES.1, 1))) (MOUNT) }
         noscript { @for panel in panels {
             h3 { (panel.title) }
             ol { @for step in &panel.story.steps { li { (step.name) ": " (step.sentence) } } }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use application_history::{Finding, LatencyPercentiles, TopicSummary};
-use critical_path::PlaybackTimelines;
+use critical_path::{PlaybackTimelines, SwitchReplay};
 use health::ServerId;
 use history::VerdictKind;
 use serde::{Deserialize, Serialize};
@@ -99,6 +99,9 @@ pub struct RepeatResult {
     /// Each server's timeline of events, which the HTML report plays back.
     #[serde(default)]
     pub replay: Option<PlaybackTimelines>,
+    /// The steps of the mode switch, if one was completed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switch: Option<SwitchReplay>,
     /// Latency percentiles during the faults.
     #[serde(default)]
     pub latency: Latencies,

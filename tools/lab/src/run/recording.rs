@@ -7,9 +7,12 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use anyhow::Result;
-use critical_path::{RecordedEvent, Server, ServerRecording};
+use critical_path::{RecordedEvent, RecordedStoreEvent, Server, ServerRecording};
 use health::{Role, ServerId};
-use recorder::{Cursor, Event, EventCategory, EventPage, ReplicaSample, TimestampedEvent};
+use recorder::{
+    Cursor, Event, EventCategory, EventPage, ReplicaSample, StoreEvent, TimestampedEvent,
+    TimestampedStoreEvent,
+};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use ureq::Agent;
@@ -26,6 +29,7 @@ const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 /// The maximum number of events kept per server process. Routine events are dropped once half of
 /// this limit is reached.
 const EVENTS_MAX: usize = 100_000;
+const STORE_EVENTS_MAX: usize = 20_000;
 /// The maximum number of replica state samples kept per server process. At the limit, every second
 /// sample is dropped.
 const SAMPLES_MAX: usize = 4096;
@@ -64,6 +68,7 @@ struct ProcessRecording {
     /// of the server narrows the range, so event times can be aligned without wall clocks.
     started_us: (i64, i64),
     entries: Vec<TimestampedEvent>,
+    store: Vec<TimestampedStoreEvent>,
     samples: Vec<(u64, Vec<ReplicaSample>)>,
     overflowed: bool,
 }
@@ -122,6 +127,7 @@ impl FlightRecorderPoller {
         }
         recording.events.extend(ensemble.join_all().await.into_iter().flatten());
         recording.events.sort_by_key(|it| it.at_us);
+        recording.store.sort_by_key(|it| it.at_us);
         recording.earlier.sort_by_key(|it| it.at_us);
         recording.earlier.iter_mut().for_each(|it| it.at_us = 0);
         recording
@@ -193,6 +199,7 @@ impl ProcessRecording {
         Self {
             started_us: (i64::MIN, i64::MAX),
             entries: Vec::new(),
+            store: Vec::new(),
             samples: Vec::new(),
             overflowed: false,
         }
@@ -213,6 +220,10 @@ impl ProcessRecording {
                 false => self.overflowed = true,
             }
         }
+        self.store.extend(page.store.into_iter().take(STORE_EVENTS_MAX - self.store.len()));
+        if let Some(last) = self.store.get_mut(STORE_EVENTS_MAX - 1) {
+            last.event = StoreEvent::Discarded;
+        }
         if self.samples.len() == SAMPLES_MAX {
             self.samples = self.samples.drain(..).step_by(2).collect();
         }
@@ -232,6 +243,11 @@ impl ProcessRecording {
                 None => {}
             }
         }
+        recording.store.extend(self.store.into_iter().map(|it| RecordedStoreEvent {
+            at_us: convert(it.uptime_us).unwrap_or(0),
+            server,
+            event: it.event,
+        }));
         let samples =
             self.samples.into_iter().filter_map(|(at_us, it)| Some((convert(at_us)?, it)));
         recording.samples.entry(server).or_default().extend(samples);

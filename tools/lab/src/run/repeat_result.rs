@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
-use critical_path::{Outage, PlaybackTimelines};
+use critical_path::{Outage, PlaybackTimelines, SwitchReplay};
 use health::{Role, ServerId};
 use history::VerdictKind;
 use recorder::PartitionId;
@@ -63,8 +63,14 @@ pub(super) fn measure(
     };
     let partitions = measures::partition_stalls(clients.write_stalls, &led);
     let outage = measures::longest_outage(clients.outages, &led);
-    let (critical_path, replay) =
-        explain(repeat, cluster, outage, clients.lanes, &clients.conditions);
+    let writes = Vec::from_iter(
+        acks.iter()
+            .map(|it| (it.due_us, it.at_us))
+            .filter(|_| repeat.experiment.switches_the_mode()),
+    );
+    let requests = [("metadata change", clients.admin_spans_us), ("produce request", &writes[..])];
+    let (critical_path, replay, switch) =
+        explain(repeat, cluster, outage, clients.lanes, &clients.conditions, &requests);
     let outage = outage.map(|(_, it)| it);
     let before_us = outage.map_or(0, |it| {
         causing_fault_us(faults, it).unwrap_or(0).min(it.to_us).saturating_sub(it.from_us)
@@ -104,6 +110,7 @@ pub(super) fn measure(
         conditions: Some(clients.conditions),
         critical_path,
         replay: Some(replay),
+        switch,
         latency,
         elections: cluster.elections.clone(),
         ..inconclusive_result(repeat, Vec::new())
@@ -116,7 +123,8 @@ fn explain(
     outage: Option<(i32, AckStall)>,
     mut client_lanes: BTreeMap<String, Vec<(u64, String)>>,
     conditions: &TestConditions,
-) -> (Option<CriticalPath>, PlaybackTimelines) {
+    requests: &[(&str, &[(u64, u64)])],
+) -> (Option<CriticalPath>, PlaybackTimelines, Option<SwitchReplay>) {
     let ClusterObservations { recording, faults, reported, end_us, subject, .. } = cluster;
     let first_us = faults.first().map_or(0, |it| it.at_us);
     let (index, stall) = outage.unwrap_or((0, AckStall { from_us: first_us, to_us: first_us }));
@@ -161,7 +169,7 @@ fn explain(
             *text = text.replace(&partition.to_string(), &format!("partition {index}"));
         }
     }
-    (path, timelines)
+    (path, timelines, sources.build_switch(requests))
 }
 
 /// When the first of the faults that overlap an outage was injected. `None` if there is only an
@@ -261,6 +269,7 @@ pub(super) fn inconclusive_result(repeat: Repeat<'_>, reasons: Vec<String>) -> R
         conditions: None,
         critical_path: None,
         replay: None,
+        switch: None,
         latency: Latencies::default(),
         elections: QuorumElectionStats::default(),
         application: None,

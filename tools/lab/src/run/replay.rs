@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use critical_path::{PlaybackTimelines, ServerRecording, Window};
+use critical_path::{PlaybackTimelines, ServerRecording, Switch, SwitchReplay, Window};
 
 use super::inject::InjectedFault;
 
@@ -23,6 +23,14 @@ pub(super) struct PlaybackInputs<'a> {
 }
 
 impl PlaybackInputs<'_> {
+    /// The first mode switch. `clients` is as in [`Switch::into_replay`].
+    pub(super) fn build_switch(self, clients: &[(&str, &[(u64, u64)])]) -> Option<SwitchReplay> {
+        let switch = Switch::first(self.recording?)?;
+        let Window { fault_us, resumed_us, .. } = switch.window;
+        let inputs = Self { fault_us, resumed_us, client_lanes: BTreeMap::new(), ..self };
+        Some(switch.into_replay(inputs.build_timelines(), clients))
+    }
+
     pub(super) fn build_timelines(&self) -> PlaybackTimelines {
         let Self { fault_us, resumed_us, end_us, .. } = *self;
         let first_us = self.faults.first().map_or(fault_us, |it| it.at_us.min(fault_us));

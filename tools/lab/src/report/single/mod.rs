@@ -61,12 +61,16 @@ impl ExperimentPage<'_> {
             (self.render_header())
             @if !passed { (anomalies) (self.render_lost_records()) (self.render_events()) (checks) }
             (replay::render_section(&self.report.systems))
+            // The page's script folds these sections.
+            div.folded {
             (self.render_setup()) (conditions::render_section(self.report)) (self.render_throughput_and_latency()) (self.render_results_by_repeat())
             (phases::render_section(self.report))
             (latency::render_section(self.report)) (self.render_partition_stalls())
             @if passed { (checks) (anomalies) }
             @if !has_application { (self.render_checker_self_test()) }
-            (self.render_resource_usage()) (caveats_section(&self.report.not_shown)) (self.render_reproduction_steps())
+            (self.render_resource_usage()) (caveats_section(&self.report.not_shown))
+            }
+            (self.render_reproduction_steps())
         };
         let systems = self.report.systems.iter().map(|it| {
             let timeline = it.median.as_ref().map(|it| &it.timeline);

@@ -9,12 +9,27 @@ use crate::report::page::{section, system_css_class};
 use crate::report::replay::{self, Panel};
 
 pub(super) fn render_section(systems: &[SystemReport]) -> Markup {
-    let panels = Vec::from_iter(systems.iter().filter_map(panel));
+    let switches = systems.iter().filter_map(switch_panel);
+    let panels = Vec::from_iter(switches.chain(systems.iter().filter_map(panel)));
     html! { @if !panels.is_empty() { (section("replay", "Replay", replay::render(&panels))) } }
+}
+
+fn switch_panel(system: &SystemReport) -> Option<Panel> {
+    let replayed = system.replayed.as_ref()?;
+    let switch = replayed.switch.as_ref()?;
+    Some(Panel {
+        title: switch.title.clone(),
+        detail: format!("repeat {}", replayed.repeat),
+        class_name: system_css_class(&system.id),
+        story: Story::of_switch(switch),
+    })
 }
 
 fn panel(system: &SystemReport) -> Option<Panel> {
     let replayed = system.replayed.as_ref()?;
+    if replayed.switch.is_some() && replayed.replay.lanes.values().all(|it| it.faults.is_empty()) {
+        return None;
+    }
     let (lead_in, steps) =
         replayed.critical_path.clone().map(|it| (it.lead_in, it.steps)).unwrap_or_default();
     let describe = |settings: &[String]| format_limiting_settings(system, settings);
