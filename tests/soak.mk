@@ -15,7 +15,7 @@ export JANUS_LEVEL_1_BIN_DIR ?= $(HOME)/.cache/janus/release-$(LEVEL_1)
 # New seeds, full sizes and repetition: hours.
 soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
 	@$(STAGES) soak-seeds soak-lifetime soak-model switch-kills soak-tests stress differential stream-processors adoption \
-	    adoption-kraft mirror mirror-scenarios deployment-scenarios lab-scenarios dashboards kubernetes
+	    adoption-kraft mirror mirror-scenarios deployment-scenarios lab-scenarios store-scenarios dashboards kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-simulation
@@ -70,6 +70,10 @@ lab-scenarios: build-test-programs tools-clients ## Check what `janus lab test` 
 	@tests/setup/frameworks $(FRAMEWORKS_HOME)
 	FRAMEWORKS_HOME=$(FRAMEWORKS_HOME) STREAMS_LIBS=$(STREAMS_LIBS) $(ISOLATED) $(PYTHON_HOME)/bin/python -B -u \
 	    tests/scenarios/lab/scenario.py $(SOAK)/lab-$(JANUS_BUILD) $(FLAGS)
+
+# FLAGS=--help lists the options. The 100 random sequences take an hour, and need an otherwise idle machine.
+store-scenarios: build-test-programs tools-test tools-clients ## Compare `janus explain`, replays and store pages with what happened
+	$(ISOLATED) $(PYTHON_HOME)/bin/python -B -u tests/scenarios/stores/scenario.py $(SOAK)/stores $(FLAGS)
 
 # Finds the races that an idle machine hides.
 stress: build-tests tools-test ## Run every crate test 20 times, many more at once than there are cores
