@@ -240,14 +240,13 @@ impl Activities {
                 self.owed.extend(recurring.map(|it| it.0.clone()));
             }
             // A restarted application does not continue its transactions.
-            Event::Stop { instance, .. } => {
+            Event::Start { instance } => {
                 self.open_transactions.retain(|it| it.2 != *instance);
-                self.has_restarted = true;
+                self.is_replicated |= *instance > 0;
+                self.owed
+                    .retain(|it| !self.is_replicated || !matches!(it, Activity::WritingAs(..)));
             }
-            Event::Start { instance: 1.. } => {
-                self.is_replicated = true;
-                self.owed.retain(|it| !matches!(it, Activity::WritingAs(..)));
-            }
+            Event::Stop { .. } => self.has_restarted = true,
             Event::Recovered => {
                 self.recovered_us = Some(at_us);
                 self.partitions

@@ -203,6 +203,9 @@ impl Evidence<'_> {
             loss.map(|it| format!("loses {}", it.amount())),
             duplicate.map(|it| format!("duplicates {}", it.amount())),
             summaries.first().filter(|_| is_traced).and_then(|it| describe_outputs(it.1)),
+            self.runs()
+                .find(|it| guarantee == "unknown" && !it.1.incomplete.is_empty())
+                .map(|it| format!("could not be checked when {}", it.0)),
             (!is_tested).then(|| "used too rarely to be tested".into()),
             self.describe_verification(is_write).filter(|_| is_result),
             first(&[FindingKind::Stopped]).map(|it| format!("stops when {}", it.event)),

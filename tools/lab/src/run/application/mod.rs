@@ -237,7 +237,8 @@ impl<'a> ApplicationWorkload<'a> {
                 it.retry_deadline_us(recovered_us).map_or(0, |it| it.min(retries_end_us));
             now_us > retry_us.max(last_us + QUIET_US)
                 && !it.has_write_in_flight(last_us)
-                && !outputs().any(|topic| it.has_open_transaction(topic))
+                // A fenced producer may never end its transaction. The checker judges what is left.
+                && (now_us > last_us + timeout_us / 3 || !outputs().any(|topic| it.has_open_transaction(topic)))
                 && !it.has_stopped_activity()
         };
         self.wait_until(is_finished).await.context("the application did not finish writing")
