@@ -4,6 +4,7 @@ import json
 import shlex
 import socket
 import sys
+from collections import Counter
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -77,14 +78,17 @@ def breaks(parts: Parts, truth: Truth) -> bool:
 
 
 def mistakes_in_run(parts: Parts, run: dict, truth: Truth, directory: Path) -> list[str]:
-    kinds = {it["kind"] for it in run.get("findings") or []}
-    may_have_lost = truth.lost or truth.undecided
+    counts = Counter()
+    for finding in run.get("findings") or []:
+        counts[finding["kind"]] += finding["count"]
+    # The lab may count either orders or their outputs.
+    may_have_lost = len(truth.lost + truth.undecided) * int(parts.outputs)
     has_complained = (directory / "complaint").exists() and run["verdict"] == "fail"
     mistakes = {
         f"passes, but {truth}": run["verdict"] == "pass" and breaks(parts, truth),
         f"fails a correct service: {run['reasons']}": run["verdict"] == "fail" and not parts.flaws(),
-        "reports a loss that did not happen": kinds & LOSSES and not may_have_lost,
-        "reports a duplicate that did not happen": kinds & DUPLICATES and not truth.duplicated,
+        f"reports too many losses: {counts}, but {truth}": max(counts[it] for it in LOSSES) > may_have_lost,
+        f"reports too many duplicates: {counts}, but {truth}": max(counts[it] for it in DUPLICATES) > truth.surplus,
         "verifies before the service has caught up": has_complained and not may_have_lost and not truth.duplicated,
         f"either the cluster or the generator is wrong: {truth}": breaks(parts, truth) and not parts.flaws(),
     }

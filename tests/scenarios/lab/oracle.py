@@ -24,6 +24,8 @@ class Truth:
     duplicated: list[int] = field(default_factory=list)
     # Without an output, and with an acknowledgement whose result nobody saw.
     undecided: list[int] = field(default_factory=list)
+    # The outputs that should not exist, because they repeat another.
+    surplus: int = 0
 
 
 def stored_in_topic(events: list[dict], cluster: Path) -> Counter[Output]:
@@ -75,7 +77,7 @@ def examine(parts: Parts, directory: Path, copies: Path) -> Truth:
     for partition, offset in (place for it in events if it["event"] == "committed" for place in it["positions"]):
         assert committed[partition] >= offset, f"the segments lack the commit of {offset} in partition {partition}"
 
-    truth = Truth(len(orders))
+    truth = Truth(len(orders), surplus=stored.total() - len(stored))
     for number, order in sorted(orders.items()):
         counts = [stored[number, line] for line in range(order["outputs"])]
         if any(it > 1 for it in counts):
