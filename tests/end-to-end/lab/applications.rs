@@ -56,6 +56,7 @@ fn a_lost_response_report_names_the_setting_and_escapes_the_client_id() {
             && page.contains(": no response")
             && page.contains("&lt;b&gt;orders")
             && !page.contains("<b>orders")
+            && !page.contains("Failover phases")
     );
     assert!(
         janus("lab check")

@@ -373,7 +373,7 @@ fn a_pipeline_that_resumes_from_its_last_output_passes() {
 fn a_deployment_of_two_instances_loses_what_they_commit_at_sigterm() {
     let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
     let text = "about = 'x'\nrepeats = 1\ncluster.controllers = 1\n[[fault]]\nat_s = 1\nrestart = 'application'\n\
-        [application]\ninput = 'orders'\noutput = 'invoices'\ninstances = 2\ntimeout_s = 15\nallow = ['reprocessed']";
+        [application]\ninput = 'orders'\noutput = 'invoices'\ntokens = true\ninstances = 2\ntimeout_s = 15\nallow = ['reprocessed']";
     fs::write(&file, text).unwrap();
     let words = format!(
         "{} --mode zookeeper -- {} buffer none",

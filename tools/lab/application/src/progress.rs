@@ -47,6 +47,8 @@ pub struct ApplicationProgress {
     activities: Activities,
     input: Option<String>,
     output: Option<String>,
+    /// The topics to which the application has produced tokens.
+    token_topics: BTreeSet<String>,
     /// The instance of each connection.
     connections: BTreeMap<u64, usize>,
     pub(crate) instances: BTreeMap<usize, InstanceProgress>,
@@ -71,6 +73,8 @@ struct PartitionOffsets {
     input: i64,
     fetched: i64,
     committed: Option<i64>,
+    /// The end of what the application has produced, if the topic gets tokens.
+    passed_on: i64,
     /// The offset after the last input whose token the application has produced.
     answered: i64,
     /// The end of the input when the cluster recovered.
@@ -173,6 +177,13 @@ impl ApplicationProgress {
             || self.inputs().all(|it| it.committed >= Some(it.input))
     }
 
+    /// Whether the later stages of the application have committed what the earlier ones passed on.
+    pub fn has_committed_stages(&self) -> bool {
+        let mut stages =
+            self.positions.iter().filter(|it| self.activities.groups_of(&it.0.0).next().is_some());
+        stages.all(|(_, it)| it.committed.unwrap_or(0) >= it.passed_on)
+    }
+
     /// Whether a Produce request that was sent before `at_us` is still in flight.
     pub fn has_write_in_flight(&self, at_us: u64) -> bool {
         self.in_flight.values().any(|sent_us| *sent_us < at_us)
@@ -190,8 +201,9 @@ impl ApplicationProgress {
         self.activities.has_open_transaction(topic)
     }
 
-    /// Notes that the application is producing a record with the token of input `index`.
-    pub(crate) fn note_output(&mut self, index: u32, at_us: u64) {
+    /// Notes that the application is producing a record to `output` with the token of input `index`.
+    pub(crate) fn note_output(&mut self, output: &str, index: u32, at_us: u64) {
+        self.token_topics.insert(output.to_owned());
         let (count, index) = (self.inputs().count() as i64, i64::from(index));
         let Some(topic) = self.input.clone().filter(|_| count > 0) else { return };
         let position = self.offsets_mut(&TopicPartition(topic, (index % count) as i32));
@@ -232,6 +244,11 @@ impl ApplicationProgress {
             }
             Event::Produce(it) if it.offset.is_some() || it.acks == 0 => {
                 self.topic.get_or_insert_with(|| it.partition.0.clone());
+                if let Some(offset) =
+                    it.offset.filter(|_| self.token_topics.contains(&it.partition.0))
+                {
+                    self.offsets_mut(&it.partition).passed_on = offset + it.records.len() as i64;
+                }
                 self.acknowledged_us.insert(it.partition.0.clone(), at_us);
                 *self.acknowledged_records.entry(it.partition.0.clone()).or_default() +=
                     it.records.len() as i64;
@@ -340,9 +357,9 @@ mod tests {
             Event::Fetch { connection: 0, partition, from: 0, to: 50, read_committed: true };
         progress.apply(0, &fetch);
         assert!(progress.is_behind(6, 1_000_000) && !progress.is_behind(6, 9_000_000));
-        progress.note_output(0, 1_000_000);
+        progress.note_output("out", 0, 1_000_000);
         assert!(progress.is_behind(6, 9_000_000));
-        progress.note_output(30, 9_000_000);
+        progress.note_output("out", 30, 9_000_000);
         assert!(!progress.is_behind(6, 9_000_000));
     }
 }

@@ -28,6 +28,9 @@ pub struct ApplicationConfig {
     pub input_value: Option<String>,
     /// Templates that take turns, in place of `input_value`.
     pub input_values: Vec<String>,
+    /// Whether an input's number is its token, and a sample without a placeholder gets one.
+    /// Otherwise the inputs count from 0.
+    pub tokens: bool,
     /// While the application is this many records behind, the input slows to a trickle.
     #[serde(deserialize_with = "some_within::<_, 1, 1_000_000>")]
     pub input_backlog: Option<u32>,
@@ -93,16 +96,16 @@ impl ApplicationConfig {
         self.instances.unwrap_or(1) as usize
     }
 
-    /// The key of an input. A `verify` command may count on numbers from 0.
+    /// The key of an input.
     pub(crate) fn input_number(&self, index: u32) -> u32 {
-        if self.verify.is_some() { index } else { token::of_input(index) }
+        if self.tokens { token::of_input(index) } else { index }
     }
 
-    /// The templates of the inputs. They are sent as written if the user has said how to check them.
+    /// The templates of the inputs. Those of a named output need no token: their keys trace them.
     pub(crate) fn input_templates(&self) -> Vec<String> {
         let own = [self.input_value.clone().unwrap_or_else(|| "{n}".into())];
         let templates = if self.input_values.is_empty() { &own[..] } else { &self.input_values };
-        match self.output.is_some() || self.verify.is_some() {
+        match self.output.is_some() || !self.tokens {
             true => templates.to_vec(),
             false => templates.iter().map(|it| token::add_placeholder(it)).collect(),
         }

@@ -59,7 +59,9 @@ pub struct TrialOptions {
     pub input_values: Vec<String>,
     pub output: Option<String>,
     pub topics: Vec<String>,
-    pub has_verify: bool,
+    pub verify: Option<String>,
+    /// The setting `application.tokens`.
+    pub tokens: bool,
     /// The findings that do not fail a trial.
     pub allow: Vec<String>,
     /// The time after which a wait is a finding.
@@ -91,11 +93,27 @@ impl Trial {
     }
 
     pub fn experiment_text(&self, options: &TrialOptions, can_run_twice: bool) -> String {
-        let TrialOptions { input, input_values, output, topics, allow, stall_ms, .. } =
-            options.clone();
+        let TrialOptions {
+            input,
+            input_values,
+            output,
+            topics,
+            allow,
+            stall_ms,
+            tokens,
+            verify,
+            ..
+        } = options.clone();
         let instances = 1 + u32::from(can_run_twice && self.instances != Instances::One);
-        let mut application = toml! { topics = topics allow = allow input_values = input_values input_backlog = 6 instances = instances };
-        let optional = [("input", input), ("output", output)];
+        let mut application = toml! {
+            topics = topics
+            allow = allow
+            input_values = input_values
+            tokens = tokens
+            input_backlog = 6
+            instances = instances
+        };
+        let optional = [("input", input), ("output", output), ("verify", verify)];
         application.extend(
             optional.into_iter().filter_map(|(key, it)| Some((key.to_owned(), it?.into()))),
         );
@@ -151,7 +169,7 @@ pub fn choose_trials(
         ))
     }));
     // Only its input or a `verify` command tells what a new process should go on with.
-    let restart = !usage.read.is_empty() || options.has_verify;
+    let restart = !usage.read.is_empty() || options.verify.is_some();
     let mut trials = [usage.lost_responses(), usage.broker_failures(options.hang_s)].concat();
     if restart && !(usage.read.is_empty() && usage.written.is_empty()) {
         trials.extend([usage.crashes(), usage.deployments(options)].concat());

@@ -117,31 +117,46 @@ impl Evidence<'_> {
             && self.runs().all(|it| is_traced(it.1) || !it.1.incomplete.is_empty())
     }
 
+    /// Whether the application keeps reading a topic, which is then no final result.
+    fn is_consumed(&self, topic: &str) -> bool {
+        self.options.output.as_deref() != Some(topic)
+            && self
+                .summaries(topic)
+                .iter()
+                .any(|it| it.1.read.as_ref().is_some_and(|it| it.recurring))
+    }
+
+    /// The numbers of outputs in the first run, for each final result that is traced.
+    fn results(&self) -> Vec<&[i32]> {
+        let topics =
+            self.topics().into_iter().filter(|it| self.is_traced(it) && !self.is_consumed(it));
+        topics
+            .filter_map(|it| Some(&*self.summaries(it).first()?.1.written.as_ref()?.outputs))
+            .collect()
+    }
+
     /// What a pass would need to be traced, with the option that would decide it. The user's `verify`
     /// command, or else the output that the user has named, stands for all results.
     pub(super) fn untraced(&self) -> Vec<String> {
-        let TrialOptions { input: Some(input), output: None, has_verify: false, .. } = self.options
+        let TrialOptions { input: Some(input), output: None, verify: None, .. } = self.options
         else {
             return Vec::new();
         };
         let is_result = |topic: &&str| {
-            self.summaries(topic).iter().any(|it| {
-                it.1.read.is_none() && it.1.written.as_ref().is_some_and(|it| it.recurring)
-            })
+            let is_written =
+                |it: &(&str, &TopicSummary)| it.1.written.as_ref().is_some_and(|it| it.recurring);
+            !self.is_consumed(topic) && self.summaries(topic).iter().any(is_written)
         };
         let mut reasons = Vec::from_iter(self.topics().into_iter().filter(is_result).filter(|it| !self.is_traced(it)).map(|topic| {
             format!(
-                "the records in {topic} cannot be traced to one input each; put {{token}} where the application copies it with \
-                 --set application.input_value=TEXT, name another result with --output-topic, or check it with \
-                 --set application.verify=COMMAND"
+                "the records in {topic} cannot be traced to one input each; write {{token}} where the \
+                 application copies it, in a sample of --input-file or --set application.input_value=TEXT; \
+                 or name another result with --output-topic, or check it with --set application.verify=COMMAND"
             )
         }));
-        if reasons.is_empty()
-            && !self.topics().iter().any(|it| self.is_traced(it))
-            && self.trials.len() > 1
-        {
+        if reasons.is_empty() && self.results().is_empty() && self.trials.len() > 1 {
             reasons.push(format!(
-                "no topic shows whether the records of {input} are processed; check that with --set application.verify=COMMAND"
+                "no final topic shows whether the records of {input} are processed; name one with --output-topic, or check that with --set application.verify=COMMAND"
             ));
         }
         reasons
@@ -229,15 +244,24 @@ impl Evidence<'_> {
         let has_input = self.options.input.is_some();
         Some(match self.runs().find(|it| it.1.verified == Some(false)) {
             Some((event, _)) => format!("the verify command fails when {event}"),
-            None if self.options.has_verify => {
+            None if self.options.verify.is_some() => {
                 self.is_complete.then_some("the verify command passes")?.into()
             }
             None if !has_input => {
                 "unknown for records that it never sent, without application.verify".into()
             }
             None if is_write => "not traced to the inputs, and no application.verify".into(),
-            None if self.topics().iter().any(|it| self.is_traced(it)) => return None,
-            None => "their processing is unknown without application.verify".into(),
+            None if self.results().is_empty() => {
+                "their processing is unknown without application.verify".into()
+            }
+            None => {
+                let results = self.results();
+                let is_dropped =
+                    |index: &usize| results.iter().all(|it| it.get(*index) == Some(&0));
+                let dropped = (0..results[0].len()).filter(is_dropped).count();
+                let inputs = plain_count_with_noun(dropped, "input");
+                (dropped > 0).then(|| format!("{inputs} of the first run led to no output, and only application.verify could show their processing"))?
+            }
         })
     }
 }

@@ -65,6 +65,7 @@ use repeat::CheckedRepeat;
 use topics::RunTopics;
 use workload::Repeat;
 
+pub use application::STEADY;
 pub use conditions::TestConditions;
 pub(crate) use conditions::redact_secret;
 pub use elections::QuorumElectionStats;

@@ -104,10 +104,10 @@ impl Test {
             );
             return Err(UsageError::new(reason).into());
         }
-        let runner = TrialRunner {
+        let mut runner = TrialRunner {
             run: &run,
             mode: self.mode,
-            options: &options,
+            options: options.clone(),
             directory: &directory,
             output: &output,
         };
@@ -140,6 +140,12 @@ impl Test {
         );
         let output = take("application.output").or(self.output_topic.clone());
         let input = take("application.input").or(self.input_topic.clone());
+        let (verify, sample) = (take("application.verify"), take("application.input_value"));
+        if sample.is_some() && self.input_file.is_some() {
+            return Err(UsageError::new(
+                "application.input_value replaces --input-file; pass only one of them",
+            ));
+        }
         if self.require == Guarantee::AtLeastOnce {
             allow.extend(
                 [FindingKind::Duplicated, FindingKind::Reprocessed, FindingKind::Reordered]
@@ -161,10 +167,12 @@ impl Test {
             set.iter().filter(|it| sessions.contains(&it.0)).filter_map(|it| it.1.parse().ok());
         let options = TrialOptions {
             input,
-            input_values: self.read_samples()?,
+            input_values: sample.map_or_else(|| self.read_samples(), |it| Ok(vec![it]))?,
             output,
             topics: self.topics.clone(),
-            has_verify: set.iter().any(|it| it.0 == "application.verify"),
+            // A `verify` command may rely on numbers from 0.
+            tokens: verify.is_none(),
+            verify,
             allow,
             stall_ms: limit_ms.unwrap_or(STALL_EXPLAINED_MS),
             hang_s: self.hang_s,

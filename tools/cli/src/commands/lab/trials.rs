@@ -2,11 +2,12 @@
 //! application allows it.
 //!
 //! The first run proves that the application starts alone. So if it does not reach the fault of a
-//! trial, its copies are in each other's way, and the trials begin again in the next arrangement.
+//! trial, its copies are in each other's way, and the trials begin again in the next arrangement. The
+//! first timeout is put down to a busy machine instead.
 
 use std::cell::Cell;
 use std::path::Path;
-use std::time::Duration;
+use std::sync::Mutex;
 
 use anyhow::{Context, Result};
 use application_history::{FindingKind, Occasion};
@@ -15,9 +16,10 @@ use history::VerdictKind;
 use lab::experiment::{Instances, Trial, TrialOptions, choose_trials};
 use lab::report::{Caveat, Report};
 use lab::run::cycle::ApplicationResult;
-use lab::run::{HostInfo, RunPlan};
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use lab::run::{HostInfo, ProgressEvent, RunPlan, STEADY};
+use tokio::sync::{Semaphore, watch};
+use util::UsageError;
+use util::locks::lock;
 use util::words::plain_count_with_noun;
 
 use super::show::run_and_write_report;
@@ -30,7 +32,7 @@ const JOBS_PER_CORE: usize = 10;
 /// The memory of a trial with two instances on the JVM.
 const JOB_MB: u64 = 700;
 /// How many trials per core are starting at a time, which is when they need the CPU.
-const STARTS_PER_CORE: f64 = 2.0;
+const STARTS_PER_CORE: usize = 2;
 
 /// A trial, with its report once it has run.
 type Chosen = (Trial, Option<Report>);
@@ -38,7 +40,7 @@ type Chosen = (Trial, Option<Report>);
 pub(super) struct TrialRunner<'a> {
     pub run: &'a Run,
     pub mode: ModeSelection,
-    pub options: &'a TrialOptions,
+    pub options: TrialOptions,
     pub directory: &'a Path,
     pub output: &'a Output,
 }
@@ -47,29 +49,19 @@ pub(super) struct TrialRunner<'a> {
 struct Arrangement {
     is_twice: bool,
     jobs: usize,
-    /// The time between the starts of two trials.
-    stagger: Duration,
+    /// How many trials may be starting at a time.
+    starts: usize,
 }
 
 impl TrialRunner<'_> {
     /// Also returns what the application has not allowed.
     pub(super) async fn run_all(
-        &self,
+        &mut self,
         is_twice: bool,
         jobs: Option<usize>,
     ) -> Result<(Vec<Chosen>, Vec<Caveat>)> {
-        let (mut first, mut interrupts) = (Trial::without_faults(), ShutdownSignals::new()?);
-        let plan = self.prepare(&first, false)?;
-        self.output.note("watching the application without faults");
-        let mut report = run_and_write_report(&plan, &mut interrupts, self.output).await?;
-        let longer = applications(&report).find_map(|it| Trial::longer_watch(&it.topics));
-        if let Some(longer) = longer.filter(|_| !is_hopeless(&report)) {
-            self.output.note("watching for longer, to learn which inputs get outputs");
-            self.discard(&std::mem::replace(&mut first, longer))?;
-            report =
-                run_and_write_report(&self.prepare(&first, false)?, &mut interrupts, self.output)
-                    .await?;
-        }
+        let mut interrupts = ShutdownSignals::new()?;
+        let (first, report) = self.watch(&mut interrupts).await?;
         let Some((run, seen)) =
             report.runs.first().and_then(|it| Some((it, it.application.as_ref()?)))
         else {
@@ -77,74 +69,107 @@ impl TrialRunner<'_> {
         };
         let startup_s = (report.seconds / report.runs.len() as u64) as f64 - run.cost.seconds;
         let mut trials = Vec::from_iter(
-            choose_trials(&first, &seen.topics, startup_s, self.options)
+            choose_trials(&first, &seen.topics, startup_s, &self.options)
                 .into_iter()
                 .map(|it| (it, None)),
         );
-        let (host, has_port) = (HostInfo::current(), plan.experiment.application.port != 0);
+        let has_port = self.run.set.iter().any(|it| it.0 == "application.port" && it.1 != "0");
+        let host = HostInfo::current();
         let mut why_once = has_port.then(|| "it needs application.port".to_owned());
-        why_once = why_once.or((!is_twice).then(|| "--instances is 1".into()));
-        let mut why_in_turn = has_port.then(|| "it needs application.port".to_owned());
-        if jobs.is_none() && self.options.has_verify && !has_own_files(&seen.logs) {
+        let mut why_in_turn = why_once.clone();
+        if jobs.is_none() && self.options.verify.is_some() && !has_own_files(&seen.logs) {
             why_in_turn = Some("application.verify checks something outside JANUS_LAB_DIR".into());
         }
         let jobs = jobs
             .unwrap_or((JOBS_PER_CORE * host.cores).min((host.memory_mb / JOB_MB) as usize).max(1));
         let jobs = if why_in_turn.is_some() { 1 } else { jobs };
-        let stagger =
-            Duration::from_secs_f64(startup_s.max(0.0) / STARTS_PER_CORE / host.cores as f64);
-        let can_run_twice =
-            why_once.is_none() && trials.iter().any(|it| it.0.instances != Instances::One);
+        let wants_two =
+            |trials: &[Chosen]| trials.iter().any(|it| it.0.instances != Instances::One);
+        let can_run_twice = is_twice && why_once.is_none() && wants_two(&trials);
         let mut arrangements = vec![(true, jobs), (false, jobs), (true, 1), (false, 1)];
         arrangements.truncate(if jobs == 1 { 2 } else { 4 });
         arrangements.retain(|it| (can_run_twice || !it.0) && !is_hopeless(&report));
-        let mut restrictions = Vec::new();
-        for (index, &(is_twice, own_jobs)) in arrangements.iter().enumerate() {
-            let arrangement = Arrangement { is_twice, jobs: own_jobs, stagger };
-            restrictions.clear();
-            if !is_twice && trials.iter().any(|it| it.0.instances != Instances::One) {
-                restrictions.push(self.restrict(
-                    "A second instance",
-                    "cannot run twice, so one instance runs",
-                    &why_once,
-                ));
-            }
-            if own_jobs == 1 && why_in_turn.is_some() {
-                restrictions.push(self.restrict(
+        let (mut restrictions, mut starts) = (Vec::new(), STARTS_PER_CORE * host.cores);
+        while let Some(&(is_twice, jobs)) = arrangements.first() {
+            let once = why_once.as_ref().filter(|_| !is_twice && wants_two(&trials));
+            let once = once.map(|it| {
+                self.restrict("A second instance", "cannot run twice, so one instance runs", it)
+            });
+            let in_turn = why_in_turn.as_ref().filter(|_| jobs == 1);
+            let in_turn = in_turn.map(|it| {
+                self.restrict(
                     "Trials side by side",
                     "cannot run beside itself, so trials run in turn",
-                    &why_in_turn,
-                ));
+                    it,
+                )
+            });
+            restrictions = Vec::from_iter(once.into_iter().chain(in_turn));
+            let (arrangement, has_next) =
+                (Arrangement { is_twice, jobs, starts }, arrangements.len() > 1);
+            match self.run_pending(&mut trials, arrangement, has_next, &mut interrupts).await? {
+                None => {
+                    trials.retain(|it| {
+                        is_twice || it.1.is_some() || it.0.instances != Instances::Two
+                    });
+                    break;
+                }
+                Some(clash) if clash.ends_with("timeout_s)") && starts.min(jobs) > 1 => {
+                    self.output.note(format!("{clash}; starting one trial at a time"));
+                    starts = 1;
+                }
+                Some(clash) => {
+                    *if is_twice { &mut why_once } else { &mut why_in_turn } = Some(clash);
+                    arrangements.remove(0);
+                }
             }
-            let has_next = index + 1 < arrangements.len();
-            let Some(clash) =
-                self.run_pending(&mut trials, arrangement, has_next, &mut interrupts).await?
-            else {
-                trials.retain(|it| is_twice || it.1.is_some() || it.0.instances != Instances::Two);
-                break;
-            };
-            *if is_twice { &mut why_once } else { &mut why_in_turn } = Some(clash);
         }
         trials.insert(0, (first, Some(report)));
         Ok((trials, restrictions))
     }
 
-    fn restrict(&self, what: &str, consequence: &str, reason: &Option<String>) -> Caveat {
-        let why = format!("application {consequence}: {}", reason.as_deref().unwrap_or_default());
+    /// The run without faults. It is repeated if it cannot serve as the trials' reference.
+    async fn watch(&mut self, interrupts: &mut ShutdownSignals) -> Result<(Trial, Report)> {
+        let (mut trial, mut note) =
+            (Trial::without_faults(), "watching the application without faults");
+        loop {
+            self.output.note(note);
+            let report =
+                run_and_write_report(&self.prepare(&trial, false)?, interrupts, self.output)
+                    .await?;
+            let is_first = trial == Trial::without_faults() && !report.interrupted;
+            let longer = applications(&report).find_map(|it| Trial::longer_watch(&it.topics));
+            let has_choked =
+                applications(&report).any(|it| it.consumed > 0 && it.faults.is_empty());
+            if is_first && has_choked && self.options.tokens && self.options.input.is_some() {
+                self.options.tokens = false;
+                note = "it may reject the tokens; watching again, with the inputs as written and numbered from 0";
+            } else if let Some(longer) = longer.filter(|_| is_first && !is_hopeless(&report)) {
+                (trial, note) = (longer, "watching for longer, to learn which inputs get outputs");
+            } else {
+                return Ok((trial, report));
+            }
+            self.discard(&trial)?;
+        }
+    }
+
+    fn restrict(&self, what: &str, consequence: &str, reason: &str) -> Caveat {
+        let why = format!("application {consequence}: {reason}");
         self.output.note(format!("the {why}"));
         Caveat { what: what.into(), why: format!("The {why}") }
     }
 
     fn prepare(&self, trial: &Trial, is_twice: bool) -> Result<RunPlan> {
-        let (name, text) = (trial.name.clone(), trial.experiment_text(self.options, is_twice));
+        let (name, text) = (trial.name.clone(), trial.experiment_text(&self.options, is_twice));
+        // The directory may be discarded, so it must have nothing of the user's.
+        let directory = self.directory.join(&name);
+        if directory.read_dir().is_ok_and(|mut it| it.next().is_some()) {
+            let reason =
+                format!("{} already exists; choose a different --out", directory.display());
+            return Err(UsageError::new(reason).into());
+        }
         let source = ExperimentSource { file: Some(name.clone()), name, text };
         let experiment = self.run.parse_experiment(&source, &self.run.set)?;
-        self.run.confirm_and_prepare_run(
-            experiment,
-            &source,
-            self.mode,
-            &self.directory.join(&trial.name),
-        )
+        self.run.confirm_and_prepare_run(experiment, &source, self.mode, &directory)
     }
 
     fn discard(&self, trial: &Trial) -> Result<()> {
@@ -158,7 +183,7 @@ impl TrialRunner<'_> {
     async fn run_pending(
         &self,
         trials: &mut [Chosen],
-        Arrangement { is_twice, jobs, stagger }: Arrangement,
+        Arrangement { is_twice, jobs, starts }: Arrangement,
         has_next: bool,
         interrupts: &mut ShutdownSignals,
     ) -> Result<Option<String>> {
@@ -171,7 +196,7 @@ impl TrialRunner<'_> {
         if jobs > 1 {
             pending.reverse();
         }
-        let (count, begin) = (pending.len(), Instant::now());
+        let (count, starts) = (pending.len(), &Semaphore::new(starts));
         self.output.note(format!(
             "running {}, {} at a time",
             plain_count_with_noun(count, "trial"),
@@ -179,13 +204,17 @@ impl TrialRunner<'_> {
         ));
         let (cancel, is_closed) = (&watch::Sender::new(false), &Cell::new(false));
         let cancelled = || async { drop(cancel.subscribe().wait_for(|it| *it).await) };
-        let runs = stream::iter((0..).zip(pending)).map(|(index, chosen)| async move {
-            tokio::select! { () = sleep_until(begin + stagger * index) => {}, () = cancelled() => {} }
+        let runs = stream::iter(pending).map(|chosen| async move {
+            let start = Mutex::new(Some(starts.acquire().await?));
+            let on_progress = |event: ProgressEvent<'_>| {
+                lock(&start)
+                    .take_if(|_| matches!(event, ProgressEvent::Message { what: STEADY, .. }));
+            };
             if is_closed.get() || *cancel.borrow() {
                 return Ok(None);
             }
             let plan = self.prepare(&chosen.0, is_twice)?;
-            let results = lab::run::run(&plan, &|_| {}, cancelled()).await?;
+            let results = lab::run::run(&plan, &on_progress, cancelled()).await?;
             anyhow::Ok(Some((chosen, lab::report::write(&plan, &results)?)))
         });
         let (mut runs, mut clash, mut error) = (runs.buffer_unordered(jobs), None, None);
@@ -229,7 +258,9 @@ fn applications(report: &Report) -> impl Iterator<Item = &ApplicationResult> {
 }
 
 fn describe(trial: &Trial, report: &Report) -> String {
-    let findings = applications(report).flat_map(|it| &it.findings).map(|it| it.summary());
+    let findings = applications(report)
+        .flat_map(|it| &it.findings)
+        .map(|it| format!("{} ({})", it.summary(), it.topic));
     let verify = applications(report)
         .any(|it| it.verified == Some(false))
         .then(|| "the verify command failed".into());

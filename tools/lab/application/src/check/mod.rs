@@ -7,10 +7,11 @@
 //! |---|---|
 //! | Every record that was sent is stored once | `retries`, `writes` |
 //! | A consumer gets every record from its position on | `reads`, `queues` |
-//! | Every input has the outputs that it has without faults | `trace`, `outputs` |
+//! | Every input has the outputs that it has without faults | `trace`, `commits`, `outputs` |
 //!
 //! Besides, `waits` applies the limits, and `crate::activity` says what must resume after the faults.
 
+mod commits;
 mod findings;
 mod index;
 mod outputs;
@@ -67,6 +68,7 @@ pub fn check_and_measure(history: &History) -> (Verdict, Waits) {
     let redeliveries = queues::check(&history, &mut findings);
     let sources =
         Vec::from_iter(consumptions.iter().filter(|it| history.is_input(&it.log.partition.0)));
+    let under_way = &commits::tokens_under_way(&history, &consumptions);
     let (mut traces, mut doubts) = (BTreeMap::new(), BTreeSet::new());
     for topic in BTreeSet::from_iter(history.partitions.keys().map(|it| it.0.as_str())) {
         let attempts = history.attempts.get(topic).map_or(&[][..], Vec::as_slice);
@@ -79,7 +81,8 @@ pub fn check_and_measure(history: &History) -> (Verdict, Waits) {
         let has_finished = findings.verdict.incomplete.is_empty()
             && unread.is_none()
             && history.stopped.is_empty();
-        let checker = OutputChecker { history: &history, topic, copies: &copies, has_finished };
+        let checker =
+            OutputChecker { history: &history, topic, copies: &copies, under_way, has_finished };
         // Tokens decide what equal contents cannot.
         let (counts, is_judged) =
             check_outputs(&checker, &sources, &mut findings).unwrap_or_default();
@@ -128,14 +131,15 @@ fn check_outputs<'a>(
     sources: &[&Consumption<'a>],
     findings: &mut Findings<'_, 'a>,
 ) -> Option<(Vec<i32>, bool)> {
-    let OutputChecker { history, topic, has_finished, .. } = *checker;
+    let OutputChecker { history, topic, under_way, has_finished, .. } = *checker;
     if sources.is_empty() || history.is_input(topic) {
         return None;
     }
     let is_whole = history
         .logs_of(topic)
         .all(|it| it.start == 0 && (!it.compacted || history.is_output(topic)));
-    let Some(inputs) = is_whole.then(|| trace::trace(history, sources, topic)).flatten() else {
+    let Some(inputs) = is_whole.then(|| trace::trace(history, sources, topic, under_way)).flatten()
+    else {
         if has_finished && history.is_output(topic) {
             findings.mark_incomplete(match is_whole {
                 true => format!(

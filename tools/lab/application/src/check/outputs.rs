@@ -1,24 +1,26 @@
 //! Translates the traced outputs in a topic into the inputs that the application has processed, and
 //! explains the anomalies that the checker finds in them.
 //!
-//! An input without output is lost only once the application has committed a later offset. Until
-//! then, the next process would fetch it again.
+//! An input without output is lost only once the application has committed a later offset, also in
+//! the topics between its stages. Until then, the next process would fetch it again.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use super::ClientSideCause;
+use super::commits::Commits;
 use super::findings::Findings;
 use super::index::{Attempt, IndexedHistory};
 use super::trace::{Expected, Input};
 use super::translation::{Translation, indexes};
 use super::verdict::Occasion;
 use super::writes::StoredCopy;
-use crate::event::{Event, FindingKind, TimedEvent, TopicPartition};
+use crate::event::{Event, FindingKind, TimedEvent};
 
 pub(super) struct OutputChecker<'c, 'h, 'a> {
     pub history: &'h IndexedHistory<'a>,
     pub topic: &'c str,
     pub copies: &'c [StoredCopy<'h, 'a>],
+    pub under_way: &'c HashMap<u32, &'a str>,
     /// Whether the recording is complete, so that missing output is missing for good.
     pub has_finished: bool,
 }
@@ -71,9 +73,11 @@ impl<'h, 'a> OutputChecker<'_, 'h, 'a> {
     ) -> usize {
         let (history, topic, log) = (self.history, self.topic, inputs[0].source.log);
         let commits = Commits::of(history, &log.partition);
+        // An application that commits nothing owes all inputs.
+        let end = commits.position.unwrap_or(i64::MAX);
         let (mut processed, mut undecided) = (Vec::new(), 0);
         for (value, input) in (0..).zip(inputs) {
-            let (has, is_passed) = (input.outputs.len(), input.offset < commits.end);
+            let (has, is_passed) = (input.outputs.len(), input.offset < end && !input.is_under_way);
             let times = match expected.count(input) {
                 None => {
                     undecided +=
@@ -93,12 +97,12 @@ impl<'h, 'a> OutputChecker<'_, 'h, 'a> {
                     ));
                     1
                 }
-                Some(_) => 0,
+                Some(_) => usize::from(input.is_under_way),
             };
             processed.extend(std::iter::repeat_n(value, times));
         }
         let mut translation = Translation::new();
-        translation.consumed(log.start..commits.end, processed);
+        translation.consumed(log.start..end, processed);
         let verdict =
             translation.check((0..).zip(inputs).map(|(value, it)| (it.offset, value)).collect());
         let is_early = self.commits_early(inputs, &commits);
@@ -234,58 +238,5 @@ impl<'h, 'a> OutputChecker<'_, 'h, 'a> {
             .copied()
             .filter(has_it)
             .take(2)
-    }
-}
-
-/// What the application has committed or accepted of one partition.
-#[derive(Default)]
-struct Commits<'a> {
-    /// The requests that advanced its position, by the new position.
-    advancing: BTreeMap<i64, &'a TimedEvent>,
-    /// The offset from which a new process would go on. An application that commits nothing owes
-    /// all inputs.
-    end: i64,
-    has_transactional: bool,
-}
-
-impl<'a> Commits<'a> {
-    fn of(history: &IndexedHistory<'a>, partition: &TopicPartition) -> Self {
-        let (mut commits, mut pending, mut start_offset) = (Self::default(), HashMap::new(), None);
-        for entry in history.entries {
-            let process = || history.process_of(entry, entry.at_us);
-            let committed = match &entry.event {
-                Event::EndTransaction { committed, .. } => {
-                    pending.remove(&process()).filter(|_| *committed)
-                }
-                Event::ShareGroup(it) => {
-                    start_offset = start_offset.or(it
-                        .positions
-                        .iter()
-                        .find(|it| it.0 == *partition)
-                        .map(|it| it.1));
-                    None
-                }
-                it if it.partition() != Some(partition) => None,
-                Event::Commit { offset, transactional: true, .. } => {
-                    commits.has_transactional = true;
-                    pending.insert(process(), (*offset, entry));
-                    None
-                }
-                Event::Commit { offset, .. } => Some((*offset, entry)),
-                Event::Share(it) => {
-                    it.acknowledged.iter().map(|it| (it.1, entry)).max_by_key(|it| it.0)
-                }
-                _ => None,
-            };
-            commits
-                .advancing
-                .extend(committed.filter(|it| commits.advancing.range(it.0..).next().is_none()));
-        }
-        let last = commits.advancing.last_key_value().map(|it| *it.0);
-        Self { end: start_offset.or(last).unwrap_or(i64::MAX), ..commits }
-    }
-
-    fn first_beyond(&self, offset: i64) -> Option<&'a TimedEvent> {
-        self.advancing.range(offset.saturating_add(1)..).next().map(|it| *it.1)
     }
 }

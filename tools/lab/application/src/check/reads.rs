@@ -85,8 +85,13 @@ impl<'a> Consumption<'a> {
         Self { log, deliveries, is_followed, position: positions.into_values().max(), jumps }
     }
 
+    /// Whether the application itself has produced a record of the log.
+    pub(super) fn is_own(&self, index: usize) -> bool {
+        self.deliveries[index].acknowledged.is_some_and(|it| matches!(it.event, Event::Produce(_)))
+    }
+
     /// The committed records, with their values.
-    pub(super) fn stored(&self) -> Vec<(i64, u64)> {
+    fn stored(&self) -> Vec<(i64, u64)> {
         let records = (0..).zip(&self.log.records);
         records
             .filter(|it| it.1.state == TransactionState::Committed)

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use super::index::IndexedHistory;
 use super::reads::Consumption;
-use crate::event::{Event, ReadBackLog, StoredRecord, TransactionState};
+use crate::event::{ReadBackLog, StoredRecord, TransactionState};
 
 /// In a list of expected outputs: the run without faults says nothing about this input.
 const UNKNOWN: i32 = -1;
@@ -24,6 +24,8 @@ pub(super) struct Input<'c, 'a> {
     pub has_open_output: bool,
     /// Whether a later input of its partition has an output.
     pub is_overtaken: bool,
+    /// Whether it waits in another topic for a later stage of the application.
+    pub is_under_way: bool,
 }
 
 impl Input<'_, '_> {
@@ -38,21 +40,22 @@ pub(super) fn trace<'c, 'a>(
     history: &IndexedHistory<'a>,
     sources: &[&'c Consumption<'a>],
     topic: &str,
+    under_way: &HashMap<u32, &str>,
 ) -> Option<Vec<Input<'c, 'a>>> {
     let (mut inputs, mut by_token, mut by_key) = (Vec::new(), HashMap::new(), HashMap::new());
     for &source in sources {
         // An application may put a record back into its input, to try it again later.
-        let is_own = |index: usize| {
-            source.deliveries[index]
-                .acknowledged
-                .is_some_and(|it| matches!(it.event, Event::Produce(_)))
-        };
-        for (index, record) in source.log.records.iter().enumerate().filter(|it| !is_own(it.0)) {
+        for (index, record) in
+            source.log.records.iter().enumerate().filter(|it| !source.is_own(it.0))
+        {
             let (offset, token) = (record.offset, source.log.tokens_at(record.offset).next());
             by_token.extend(token.map(|it| (it, inputs.len())));
             by_key.insert(record.key, inputs.len());
             let (outputs, has_open_output, is_overtaken) = Default::default();
+            let is_under_way =
+                token.and_then(|it| under_way.get(&it)).is_some_and(|it| *it != topic);
             inputs.push(Input {
+                is_under_way,
                 source,
                 index,
                 offset,
@@ -63,11 +66,15 @@ pub(super) fn trace<'c, 'a>(
             });
         }
     }
+    // A key that is a plain number may equal that of an input by chance, so a token outranks it.
     let origins = |log: &ReadBackLog, record: &StoredRecord| {
-        let by_key = by_key.get(&record.key).filter(|_| history.is_output(topic));
-        let by_token =
-            || log.tokens_at(record.offset).filter_map(|it| by_token.get(&it)).copied().collect();
-        by_key.map_or_else(by_token, |it| vec![*it])
+        let tokens = Vec::from_iter(
+            log.tokens_at(record.offset).filter_map(|it| by_token.get(&it)).copied(),
+        );
+        let key = by_key
+            .get(&record.key)
+            .filter(|it| history.is_output(topic) && (tokens.is_empty() || tokens.contains(it)));
+        key.map_or(tokens, |it| vec![*it])
     };
     let mut groups = HashSet::new();
     for log in history.logs_of(topic) {
@@ -105,6 +112,7 @@ pub(super) fn count_outputs(inputs: &[Input<'_, '_>]) -> Vec<i32> {
             let fetches = it.source.deliveries[it.index].count;
             (fetches == 1 || fetches > 1 && it.outputs.len() < 2)
                 && (is_filtered || it.is_overtaken)
+                && !it.is_under_way
         };
         for input in partition.iter().filter(is_plain) {
             let count = input.token.and_then(|it| counts.get_mut(it as usize));

@@ -142,7 +142,12 @@ impl Finding {
             }
             FindingKind::HighLatency => return "write latency above the limit".into(),
         };
-        format!("{} {what}", plain_count_with_noun(self.count, noun))
+        let occasion = match self.occasion {
+            Some(Occasion::Start) => " before the faults",
+            Some(Occasion::End) => " after the faults",
+            None => "",
+        };
+        format!("{} {what}{occasion}", plain_count_with_noun(self.count, noun))
     }
 }
 

@@ -406,6 +406,8 @@ impl<'a> ConnectionRecorder<'a> {
                 let Some((range, header)) = records::batches(&bytes).next().transpose()? else {
                     continue;
                 };
+                let partition =
+                    self.shared.resolve_partition(&topic.name, topic.topic_id, data.index)?;
                 let mut records = Vec::new();
                 for record in RecordIter::new(&bytes.slice(range), MESSAGE_BYTES_MAX)? {
                     let record = record?;
@@ -413,7 +415,9 @@ impl<'a> ConnectionRecorder<'a> {
                     for index in
                         self.shared.has_input.then(|| token::find(&record)).into_iter().flatten()
                     {
-                        self.shared.recording.with_progress(|it| it.note_output(index, sent_us));
+                        self.shared
+                            .recording
+                            .with_progress(|it| it.note_output(&partition.0, index, sent_us));
                     }
                 }
                 records.shrink_to_fit();
@@ -422,11 +426,7 @@ impl<'a> ConnectionRecorder<'a> {
                     connection: self.connection,
                     broker: self.broker,
                     sent_us,
-                    partition: self.shared.resolve_partition(
-                        &topic.name,
-                        topic.topic_id,
-                        data.index,
-                    )?,
+                    partition,
                     acks: request.acks,
                     producer: header.has_producer_id().then_some(producer),
                     transactional: header.is_transactional(),

@@ -49,26 +49,30 @@ impl ExperimentPage<'_> {
         let Report { experiment, verdict, .. } = self.report;
         let passed = *verdict == VerdictKind::Pass;
         let has_application = self.report.has_application();
-        let anomalies = match has_application {
-            true => application::render_anomalies(self.report),
-            false => self.render_anomalies(),
-        };
-        let checks = match has_application {
-            true => application::render_repeats(self.report),
-            false => self.render_checks(),
-        };
+        // What the servers did says nothing about an application that has crashed or was deployed.
+        let faults =
+            self.report.runs.iter().flat_map(|it| &it.application).flat_map(|it| &it.faults);
+        let concerns_servers = !has_application
+            || self.experiment.switches_the_mode()
+            || faults.into_iter().any(|it| !it.servers.is_empty());
         let main: Markup = html! {
             (self.render_header())
-            @if !passed { (anomalies) (self.render_lost_records()) (self.render_events()) (checks) }
-            (replay::render_section(&self.report.systems))
+            @if has_application { (application::render_anomalies(self.report)) (application::render_repeats(self.report)) }
+            @else if !passed { (self.render_anomalies()) (self.render_lost_records()) (self.render_events()) (self.render_checks()) }
+            @if concerns_servers { (replay::render_section(&self.report.systems)) }
             // The page's script folds these sections.
             div.folded {
-            (self.render_setup()) (conditions::render_section(self.report)) (self.render_throughput_and_latency()) (self.render_results_by_repeat())
-            (phases::render_section(self.report))
-            (latency::render_section(self.report)) (self.render_partition_stalls())
-            @if passed { (checks) (anomalies) }
-            @if !has_application { (self.render_checker_self_test()) }
-            (self.render_resource_usage()) (caveats_section(&self.report.not_shown))
+            (self.render_setup())
+            @if concerns_servers {
+                (conditions::render_section(self.report)) (self.render_throughput_and_latency()) (self.render_results_by_repeat())
+                (phases::render_section(self.report))
+                (latency::render_section(self.report)) (self.render_partition_stalls())
+            }
+            @if !has_application {
+                @if passed { (self.render_checks()) (self.render_anomalies()) }
+                (self.render_checker_self_test()) (self.render_resource_usage())
+            }
+            (caveats_section(&self.report.not_shown))
             }
             (self.render_reproduction_steps())
         };

@@ -34,6 +34,8 @@ const QUIET_US: u64 = 2_000_000;
 const STEADY_TIMEOUT_US: u64 = 10_000_000;
 /// The length at which a line of the application's output is cut in a reason.
 const QUOTE_CHARS_MAX: usize = 200;
+/// The progress message after which the application needs little CPU.
+pub const STEADY: &str = "the application is steady";
 const NEVER_CONNECTED: &str = "never connected to the proxy; it must use the address in BOOTSTRAP_SERVERS or \
     {bootstrap}, or if its address is fixed, such as localhost:9092, add --set application.port=9092";
 
@@ -200,6 +202,7 @@ impl<'a> ApplicationWorkload<'a> {
         self.recording.record(Event::Recovered);
         let ended = self.wait_for_all_records(self.recording.now_us()).await;
         if ended.is_err()
+            && self.has_met_fault.get() == Some(&true)
             && self.exit_status().is_none_or(|it| !it.success())
             && self.recording.with_progress(|it| it.has_stopped_activity())
         {
@@ -257,7 +260,9 @@ impl<'a> ApplicationWorkload<'a> {
         let has_finished = |it: &ApplicationProgress, now_us| {
             let is_idle =
                 now_us > last_output_us(it).max(it.last_commit_us).max(finished_us) + idle_us;
-            it.has_fetched_input() && (it.has_committed_input() || is_idle)
+            it.has_fetched_input()
+                && (it.has_committed_input() || is_idle)
+                && (it.has_committed_stages() || is_idle && !it.is_held_up(now_us))
         };
         while !self.recording.with_progress(|it| has_finished(it, self.recording.now_us())) {
             let done = self.recording.with_progress(|it| it.inputs_done().min(it.input_count()));
@@ -353,6 +358,7 @@ impl Workload for ApplicationWorkload<'_> {
         let limit_us = self.recording.now_us()
             + STEADY_TIMEOUT_US.min(application.timeout().as_micros() as u64 / 2);
         self.wait_until(|it, now_us| now_us > limit_us || it.is_steady(now_us)).await?;
+        (self.repeat.on_progress)(STEADY);
         let (topic, written, group, transactional_id) = self.recording.with_progress(|it| {
             let written = it.acknowledged_us.iter().max_by_key(|it| it.1).map(|it| it.0.clone());
             (

@@ -40,11 +40,39 @@ fn an_input_that_is_not_committed_is_not_lost() {
 }
 
 #[test]
+fn an_input_is_not_lost_while_it_waits_for_a_later_stage() {
+    let run = |offset| {
+        let commit = Event::Commit {
+            connection: 0,
+            group: "h".into(),
+            partition: partition("mid"),
+            offset,
+            transactional: false,
+        };
+        let run = service(&[1; 4], 4, &[0, 1, 2])
+            .send_with(&[7], Some(0), |it| it.partition = partition("mid"));
+        run.fetch("mid", 0, 1)
+            .then(commit)
+            .final_log_with("mid", &[7], |it| it.tokens = vec![(0, 3)])
+    };
+    let kinds = |offset| Vec::from_iter(run(offset).verdict().findings.iter().map(|it| it.kind));
+    assert_eq!((kinds(0), kinds(1)), (vec![], vec![Unprocessed]));
+}
+
+#[test]
 fn an_input_without_a_counterpart_is_judged_only_if_all_are_alike() {
     service(&[1, 1], 4, &[0, 1, 3]).assert_finding(Unprocessed, 1, Some(CommitBeforeProcessing));
     service(&[1, 0], 4, &[0, 3]).assert_unknown("too few inputs");
     service(&[], 4, &[0, 1, 1, 2, 3]).assert_unknown("different numbers of records");
     service(&[], 4, &[0, 1, 2, 3]).assert_passes();
+}
+
+#[test]
+fn a_token_outranks_a_key_that_equals_that_of_another_input() {
+    let mut run = service(&[], 4, &[0, 1, 2, 3]).expecting(|it| it.output = Some("out".into()));
+    let Event::Log(log) = &mut run.0.entries.last_mut().unwrap().event else { unreachable!() };
+    log.records.iter_mut().for_each(|it| it.key = 1);
+    run.assert_passes();
 }
 
 #[test]
