@@ -5,7 +5,9 @@ import json
 from browser import chromium
 from harness.programs import attempt, binary
 
-EXPERIMENTS = {"suite": 1, "controller-kill": 2, "quorum-leader-cut": 1, "live-switch": 2, "mode-switch": 2}
+# `janus lab list` starts with the suite in JSON. Its experiments run one by one, to lower their load.
+SUITE_LENGTH = 10
+REPEATS = {"controller-kill": 2, "quorum-leader-cut": 1, "live-switch": 2, "mode-switch": 2}
 # How long a message that was already on its way may take, and how far a fault's times may be off.
 SLACK_MS = 100
 OVERLAPS = """[...document.querySelectorAll('.replay-chart > svg')].flatMap(chart => {
@@ -61,8 +63,9 @@ def check(directory):
 
 
 def run(directory, mode):
-    for name, repeats in EXPERIMENTS.items():
-        options = f"--mode {mode} --repeats {repeats} --set load.rate=20".split()
+    listed = json.loads(attempt(binary("janus"), "lab", "list", "--output", "json").stdout)
+    for name, repeats in ({it["name"]: 1 for it in listed[:SUITE_LENGTH]} | REPEATS).items():
+        options = f"--mode {mode} --repeats {repeats} --set load.rate=10".split()
         # The replay of a run that exceeded a time limit must be true too.
         done = attempt(binary("janus"), "lab", "run", name, *options, "--out", directory / name, timeout=1800)
         assert any((directory / name).rglob("cycles/*.json")), done.stderr

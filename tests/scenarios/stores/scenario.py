@@ -41,8 +41,9 @@ def main():
             cluster = LocalCluster(fresh("secrets"), timeout=120)
             with cluster.running(f"--mode {mode} --port 0 --secure"):
                 pages.check_secrets(cluster)
-        if options.only in (None, "replays"):
-            failures += replays.run(fresh("replays"), mode)
+    if options.only in (None, "replays"):
+        shutil.rmtree(options.directory / "replays", ignore_errors=True)
+        failures += replays.run(options.directory / "replays", options.mode or "both")
     sys.exit(f"{failures} checks failed" if failures else 0)
 
 

@@ -1,6 +1,7 @@
 """Compares `janus explain` with the outages that a client measured during random sequences of operations."""
 
 import json
+import os
 import random
 import time
 
@@ -131,5 +132,7 @@ def run(cluster, mode, seeds):
             failures += bool(found or early)
             verdict = "DISAGREES" if found or early else "agrees"
             lines = [f"while a server was down: {it}" for it in early] + found
-            print(f"{mode}, seed {seed}: {verdict}, {count} outages", *lines, sep="\n  ")
+            # An overloaded machine stalls the client itself.
+            load = f"load average {os.getloadavg()[0]:.0f}"
+            print(f"{mode}, seed {seed}: {verdict}, {count} outages, {load}", *lines, sep="\n  ")
     return failures

@@ -209,9 +209,13 @@ pub(crate) fn of_controller(recording: &ServerRecording, index: usize) -> Option
     let contact_us = last_contact_us(events_between(events, served.at_us, until_us), takeover);
     let mut found = match of_failure(recording, &gap, contact_us) {
         Some(found) => found,
+        None if loaded.is_none() && gap.shutdown().is_none() => return None,
         None => of_handover(&gap, contact_us),
     };
-    add_takeover_steps(&mut found.path, events, epoch, loaded.at_us);
+    match loaded {
+        Some(loaded) => drop(add_takeover_steps(&mut found.path, events, epoch, loaded.at_us)),
+        None => found.path.extend_to_event(OutagePhase::Unexplained, takeover, &[]),
+    }
     match connected {
         Some(connected) => add_reconnection_step(&mut found.path, events, connected),
         None => {
@@ -229,7 +233,7 @@ fn of_handover(gap: &Interruption<'_>, contact_us: Option<u64>) -> Failover {
         Event::ElectionStarted { .. } => takeover.at_us < it.at_us + IDLE_US,
         _ => false,
     };
-    let election = gap.between.iter().filter(|it| it.server == takeover.server).find(is_election);
+    let election = gap.between.iter().filter(|it| it.server == gap.successor).find(is_election);
     let signs = [gap.resigned.map(|it| it.0).or(shutdown), election].into_iter().flatten();
     let began_us = signs.fold(takeover.at_us, |first, it| first.min(it.at_us));
     // A controller that receives no heartbeats passes its leadership on too.
@@ -253,7 +257,7 @@ fn of_failure(
     gap: &Interruption<'_>,
     contact_us: Option<u64>,
 ) -> Option<Failover> {
-    let Interruption { takeover, previous, between, resigned, .. } = *gap;
+    let Interruption { takeover, successor, previous, between, resigned, .. } = *gap;
     let lost_store =
         resigned.filter(|it| it.1 == ResignationCause::StoreUnavailable).map(|it| it.0);
     // What a controller sends when it resumes does not shorten its pause.
@@ -271,8 +275,8 @@ fn of_failure(
     // A raft leader that hands over its leadership is also without a quorum for a moment.
     let is_disconnected =
         between.iter().any(|it| matches!(it.event, Event::ZookeeperDisconnected { .. }));
-    let has_waited = lost_store.is_some_and(|it| it.server == takeover.server || is_disconnected);
-    let is_again = previous == Some(takeover.server);
+    let has_waited = lost_store.is_some_and(|it| it.server == successor || is_disconnected);
+    let is_again = previous == Some(successor);
     if gap.shutdown().is_some() || !is_detected && restart.is_none() && !has_waited && !is_again {
         return None;
     }
@@ -287,7 +291,7 @@ fn of_failure(
     let began_us = silence_us.map_or(began_us, |it| it.min(began_us));
     let is_store = paused_us.is_none()
         && lost_store.is_some_and(|it| {
-            it.server == takeover.server || waited_for_store(between, began_us, takeover.server)
+            it.server == successor || waited_for_store(between, began_us, successor)
         });
     // A controller that went silent towards ZooKeeper and the brokers at once worked until the later
     // of its last contacts.

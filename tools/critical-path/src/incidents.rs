@@ -69,7 +69,9 @@ fn find_failovers(recording: &ServerRecording) -> (Vec<Failover>, Vec<Switch>) {
                 switches.push(switch);
                 None
             }
-            Event::Elected { .. } | Event::ServingAgain { .. } => {
+            Event::Elected { .. }
+            | Event::ServingAgain { .. }
+            | Event::ControllerFollowed { .. } => {
                 let is_included = |outer: &Failover, inner: &Failover| {
                     outer.began_us <= inner.began_us && it.at_us <= outer.path.now_us()
                 };

@@ -10,13 +10,23 @@ use crate::path::OutagePhase;
 use crate::recording::{RecordedEvent, events_between};
 use crate::terms::{pause_start_us, was_serving};
 
+/// A registration this close to either end of a pause may be with the paused controller.
+const REGISTRATION_US: u64 = 150_000;
+
 /// The pause of a serving controller or broker, or the slow commit, that ends with `recorded`.
 pub(crate) fn ended_by(events: &[RecordedEvent], recorded: &RecordedEvent) -> Option<Failover> {
     let server = recorded.server;
     if let Some(began_us) = pause_start_us(recorded) {
         let title = capitalize(&format!("{server} was paused"));
         let mut found = Failover::new(IncidentKind::Stall, title, vec![server], began_us);
-        found.path.extend_to_event(OutagePhase::Downtime, recorded, &[]);
+        // A broker that registers meanwhile has found another controller.
+        let until_us = recorded.at_us.saturating_sub(REGISTRATION_US);
+        let during = events_between(events, began_us + REGISTRATION_US, until_us);
+        let replaced = during.iter().find(|it| it.event == Event::ControllerConnected);
+        match replaced.filter(|_| matches!(server, Server::Controller(_))) {
+            Some(connected) => found.path.extend_to_event(OutagePhase::Unexplained, connected, &[]),
+            None => found.path.extend_to_event(OutagePhase::Downtime, recorded, &[]),
+        }
         return was_serving(events, server, began_us).then_some(found);
     }
     let commit = MetadataCommit::from_event(recorded)

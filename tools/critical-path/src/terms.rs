@@ -10,14 +10,18 @@ use crate::recording::{RecordedEvent, events_between};
 
 /// How much later than a broker a standby may learn of a new active controller.
 const FOLLOW_US: u64 = 200_000;
+/// How long after an election the first broker has found its winner.
+const FOUND_US: u64 = 2_000_000;
 /// How long after a planned takeover the previous controller may resign.
 const HANDOVER_US: u64 = 500_000;
 
 /// The end of one term of service, and the takeover that followed it.
 pub(crate) struct Interruption<'a> {
+    /// The successor's own event, or if that is missing the first sign of its term.
     pub takeover: &'a RecordedEvent,
+    pub successor: Server,
     pub epoch: Epoch,
-    pub loaded: &'a RecordedEvent,
+    pub loaded: Option<&'a RecordedEvent>,
     /// The controller that served before, if any server recorded which.
     pub previous: Option<Server>,
     /// The last event that shows the previous term in service.
@@ -32,8 +36,16 @@ impl<'a> Interruption<'a> {
     /// The interruption that the takeover at `index` ended. `None` for a cluster's first controller,
     /// and for one that never served.
     pub(crate) fn ended_at(events: &'a [RecordedEvent], index: usize) -> Option<Self> {
-        let (takeover, epoch) = (&events[index], takeover_epoch(&events[index])?);
-        let (loaded, earlier) = (load_after(events, takeover)?, &events[..index]);
+        let (index, successor, epoch, loaded) = match events[index].event {
+            Event::ControllerFollowed { controller, epoch } => {
+                (first_sign(events, index, epoch)?, Server::Controller(controller), epoch, None)
+            }
+            _ => {
+                let own = &events[index];
+                (index, own.server, takeover_epoch(own)?, Some(load_after(events, own)?))
+            }
+        };
+        let (takeover, earlier) = (&events[index], &events[..index]);
         let serves = |it: &RecordedEvent| {
             takeover_epoch(it).filter(|own| *own <= epoch && load_after(events, it).is_some())
         };
@@ -86,7 +98,7 @@ impl<'a> Interruption<'a> {
         let resigned = between.iter().find_map(resignation).or_else(|| {
             after.iter().find_map(resignation).filter(|it| it.1 == ResignationCause::Shutdown)
         });
-        Some(Self { takeover, epoch, loaded, previous, served, between, resigned })
+        Some(Self { takeover, successor, epoch, loaded, previous, served, between, resigned })
     }
 
     /// The events of the previous controller since it last served.
@@ -113,6 +125,23 @@ impl<'a> Interruption<'a> {
         let resigned = self.resigned.filter(|it| it.1 == ResignationCause::Shutdown);
         requested.filter(|it| it.event == Event::ShutdownRequested).or(resigned.map(|it| it.0))
     }
+}
+
+/// The index of the first event of the term that a standby began to follow at `index`, if the term's
+/// controller recorded none, no standby knew of it earlier, and a broker found it.
+fn first_sign(events: &[RecordedEvent], index: usize, epoch: Epoch) -> Option<usize> {
+    let is_known = |it: &RecordedEvent| matches!(it.event, Event::ControllerFollowed { epoch: known, .. } if epoch <= known);
+    if events[..index].iter().rev().any(is_known)
+        || events.iter().any(|it| takeover_epoch(it) == Some(epoch))
+    {
+        return None;
+    }
+    let at_us = events[index].at_us;
+    let near = at_us.saturating_sub(FOLLOW_US)..at_us + FOUND_US;
+    let found = events
+        .iter()
+        .position(|it| it.event == Event::ControllerConnected && near.contains(&it.at_us));
+    Some(found?.min(index))
 }
 
 /// When the process of `recorded` stopped running, if the event ends a pause.

@@ -143,3 +143,17 @@ fn the_votes_of_two_quorums_do_not_shift_the_clocks() {
     ]);
     assert_eq!(Vec::from_iter(found.iter().map(|it| (it.1, it.2))), [(1300, 230), (40_300, 230)]);
 }
+
+#[test]
+fn a_pause_ends_as_an_outage_with_a_takeover_whose_own_events_are_missing() {
+    let followed = Event::ControllerFollowed { controller: 103, epoch: epoch(1, 2) };
+    let events = vec![
+        (8000, CONTROLLER, Event::ElectionStarted { cause: ElectionTrigger::ZnodeDeleted }),
+        (8010, CONTROLLER, followed),
+        disconnected(8090, 3090),
+        (8100, LEADER, Event::ControllerConnected),
+        (15_000, OTHER, Event::WasPaused { paused_ms: 10_000 }),
+    ];
+    let found = outages(&[takeover(0, OTHER, epoch(1, 1)), events]);
+    assert_eq!(found, [("Controller 102 failed".into(), 5000, 3100, false)]);
+}
