@@ -458,10 +458,11 @@ function mountPanel(node, { title, detail, story }) {
       : position === 0 ? 'Play, step, or click the chart. Short steps are drawn wider than they were.' : '');
     for (const it of node.querySelectorAll('[data-step]')) it.classList.toggle('is-current', it.getAttribute('data-step') === String(index));
     items.forEach((it, at) => it.setAttribute('aria-current', at === index ? 'step' : 'false'));
-    // Until the reader moves, the stores show how the outage ended.
-    const [storesMs, storesStep] = isTouched ? [ms, index] : [extentOf(story)[1], steps.length - 1];
+    // Until the reader moves, the stores show the last commit of the outage, or else its end.
+    const commit = story.switch ? undefined : steps.filter(it => it.phase === 'commit').pop();
+    const [storesMs, storesStep] = isTouched ? [ms, index] : [commit?.to_ms ?? extentOf(story)[1], steps.length - 1];
     const key = `${story.store.filter(it => it.at_ms <= storesMs + 0.1).length} ${storesStep}`;
-    write(storesTime, isTouched ? `Stored ${time}` : `Stored at the end, ${instant(storesMs)} after ${origin}. Play or step to see it change.`);
+    write(storesTime, isTouched ? `Stored ${time}` : `Stored at the end${commit ? ` of step ${steps.indexOf(commit) + 1}` : ''}, ${instant(storesMs)} after ${origin}. Play or step to see it change.`);
     if (key !== storesKey) stores.replaceChildren(...drawStores(story, storesMs, storesStep));
     storesKey = key;
     // The tolerance keeps an event that the position was computed from.

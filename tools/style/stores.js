@@ -152,7 +152,7 @@ function drawLogs(store, notes) {
   const latest = entries.filter((it, at) => at === entries.findIndex(other => other.index === it.index && other.term === it.term)).slice(0, 2);
   return [part('table', 'store-log', part('thead', '', head), part('tbody', '', ...rows)),
     part('p', 'note', 'A box is an entry, and shows its term. It is filled once that voter knows that it is committed.'),
-    part('ul', 'store-notes', ...voters.flatMap(it => [...describeOldLeader(it, voters), ...describeLoneEntry(it, voters)]),
+    part('ul', 'store-notes', ...voters.filter(it => notes?.get(it.name) !== 'down').flatMap(it => [...describeOldLeader(it, voters), ...describeLoneEntry(it, voters)]),
       ...latest.map(it => part('li', '', part('b', '', `Entry ${it.index}, term ${it.term}: `), describeEntry(it.content))))];
 }
 
@@ -169,8 +169,8 @@ function describeOldLeader(voter, voters) {
 function describeLoneEntry(voter, voters) {
   const last = voter.entries.at(-1), others = voters.filter(it => it !== voter);
   if (!last || last.index <= (voter.committed ?? Infinity) || !others.length) return [];
-  const mayHaveIt = (/** @type {Voter} */ { entries, vote }) => entries.some(it => it.index === last.index && it.term === last.term)
-    || !entries.length || last.index < entries[0].index && vote?.term === last.term;
+  const mayHaveIt = (/** @type {Voter} */ { entries }) => entries.some(it => it.index === last.index && it.term === last.term)
+    || !entries.length || last.index < entries[0].index;
   return others.some(mayHaveIt) ? [] : [part('li', 'is-warning', part('b', '', `Entry ${last.index} of term ${last.term} is only on ${voter.name}. `),
     'A commit needs it on a majority of the voters.')];
 }

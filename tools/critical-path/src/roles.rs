@@ -12,6 +12,9 @@ use util::words::count_with_noun;
 
 use crate::recording::{RecordedEvent, ServerRecording, Window};
 
+/// The resolution of a replay's times.
+const SAMPLE_US: u64 = 100;
+
 /// What a server is to its partition, to the controllers or to the ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -39,6 +42,8 @@ struct Roles<'a> {
     changes: BTreeMap<Server, Vec<(u64, Role, String)>>,
     /// The generation that serves. The elections in the target of a switch change no role.
     generation: Option<u32>,
+    /// The leader epoch that each broker has received, but not applied yet.
+    received: BTreeMap<Server, i32>,
 }
 
 /// A broker's role is that for `partition`. Without one, it is whether it leads any that change.
@@ -54,7 +59,8 @@ pub(crate) fn role_changes(
     });
     let mut samples = Vec::from_iter(samples.filter(|it| it.0 <= window.end_us));
     samples.sort_by_key(|it| it.0);
-    let mut roles = Roles { recording, changes: BTreeMap::new(), generation: None };
+    let mut roles =
+        Roles { recording, changes: BTreeMap::new(), generation: None, received: BTreeMap::new() };
     let mut samples = samples.into_iter().peekable();
     let events = recording.earlier.iter().chain(&recording.events);
     for it in events.take_while(|it| it.at_us <= window.end_us) {
@@ -93,10 +99,12 @@ impl Roles<'_> {
     }
 
     fn apply_sample(&mut self, at_us: u64, server: Server, sample: ReplicaSample) {
-        // A fenced broker still follows.
-        let role = self.role(server);
-        if role != Role::Down && (role != Role::Fenced || sample.is_leader) {
-            self.set_replica(at_us, server, sample.is_leader, sample.leader_epoch);
+        match self.changes.get_mut(&server).and_then(|it| it.last_mut()) {
+            // The lab notes an exit when it sends the signal, which the process may outlast.
+            Some((down_us, Role::Down, _)) => *down_us = at_us + SAMPLE_US,
+            // A fenced broker still follows.
+            Some((_, Role::Fenced, _)) if !sample.is_leader => {}
+            _ => self.set_replica(at_us, server, sample.is_leader, sample.leader_epoch),
         }
     }
 
@@ -130,7 +138,11 @@ impl Roles<'_> {
             Event::PartitionChanged { partition: ref id, ref after, .. }
                 if Some(id.index) == partition =>
             {
-                return self.set_replica(*at_us, *server, true, after.leader_epoch);
+                self.received.insert(*server, after.leader_epoch);
+                return;
+            }
+            Event::MetadataApplied { .. } if let Some(epoch) = self.received.remove(server) => {
+                return self.set_replica(*at_us, *server, true, epoch);
             }
             Event::MetadataApplied { leading: leading @ 1.., .. }
                 if partition.is_none() && (window.fault_us..=window.resumed_us).contains(at_us) =>

@@ -1,6 +1,6 @@
 //! Tests that the replay draws only what the servers recorded.
 
-use recorder::{EntryContent, StoreEvent};
+use recorder::{EntryContent, ReplicaSample, StoreEvent};
 
 use super::*;
 
@@ -115,4 +115,28 @@ fn a_replay_keeps_few_of_many_store_events_and_marks_the_gaps() {
     let store = PlaybackTimelines::from_recording(&recording, WINDOW, None).store;
     let gaps = store.iter().filter(|it| it.event == StoreEvent::Discarded).map(|it| it.at_ms);
     assert_eq!((store.len(), Vec::from_iter(gaps)), (66, vec![17.0, 4017.0]));
+}
+
+#[test]
+fn a_role_changes_only_after_the_last_sample_of_the_old_one() {
+    let mut events = leader_change_events(2000, CommitCause::Fence { broker: 1 }, &[1, 2], &[2]);
+    events.push((3000, LEADER, Event::Exited));
+    let sample = |at_us, is_leader| {
+        let leader_epoch = i32::from(is_leader);
+        let sample = ReplicaSample {
+            partition: 0,
+            is_leader,
+            leader_epoch,
+            log_end_offset: 0,
+            high_watermark: 0,
+        };
+        (at_us, vec![sample])
+    };
+    let samples = vec![sample(0, false), sample(2_009_500, false), sample(3_009_900, true)];
+    let (events, samples) = (recording(&[events]), [(LEADER, samples)].into());
+    let recording = ServerRecording { events, samples, ..Default::default() };
+    assert_eq!(
+        roles(&PlaybackTimelines::from_recording(&recording, WINDOW, Some(0)), "broker 2"),
+        [(-1000.0, "follower"), (1010.0, "partition leader, epoch 1"), (2010.0, "down")]
+    );
 }
