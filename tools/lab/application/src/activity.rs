@@ -401,7 +401,11 @@ impl Activities {
             Activity::WritingAs(topic, client) => self.writers[topic][client],
             Activity::WritingPartition(it) => self.partitions[it].writer,
             Activity::Committing(group) => {
-                return self.groups[group].commit_us >= rhythm.first_us + BURST_US;
+                // One that still writes and commits, without advancing, may only be slow.
+                let commit_us = self.groups[group].commit_us;
+                let is_busy =
+                    self.is_late(commit_us) && self.written_us.values().any(|it| self.is_late(*it));
+                return commit_us >= rhythm.first_us + BURST_US && !is_busy;
             }
             Activity::Membership(_) | Activity::Reading(_) => return true,
         };

@@ -34,6 +34,9 @@ pub struct ApplicationConfig {
     /// While the application is this many records behind, the input slows to a trickle.
     #[serde(deserialize_with = "some_within::<_, 1, 1_000_000>")]
     pub input_backlog: Option<u32>,
+    /// How many inputs each partition gets at once, just before a fault that is aimed at an instance.
+    #[serde(deserialize_with = "some_within::<_, 1, 1000>")]
+    pub input_burst: Option<u32>,
     /// Without a command, the application is this many processes of `janus consume --share-group`.
     #[serde(deserialize_with = "some_within::<_, 1, 64>")]
     pub share_consumers: Option<u32>,

@@ -111,6 +111,7 @@ impl Trial {
             input_values = input_values
             tokens = tokens
             input_backlog = 6
+            input_burst = 6
             instances = instances
         };
         let optional = [("input", input), ("output", output), ("verify", verify)];

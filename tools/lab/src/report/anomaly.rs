@@ -22,7 +22,7 @@ pub(super) fn render_section(mut all: Vec<(String, &Finding, &[FaultSummary])>) 
             @let title = html! { (capitalize(&finding.summary())) @if finding.allowed { " (allowed)" } };
             (figure(title, caption, render_anomaly(finding, faults)))
         }
-        (note("Each drawing shows the first instance. Bars are requests, red ones got no acknowledgement, and shading is a fault."))
+        (note("Each drawing shows the first occurrence. Bars are requests, red ones got no acknowledgement, and shading is a fault."))
     };
     html! { @if !all.is_empty() { (section("anomalies", "Anomalies", body)) } }
 }

@@ -157,12 +157,12 @@ impl GuaranteesReport {
         let answers =
             table(&["Topic", "Use", "Guarantee"].map(Cell::text), &Vec::from_iter(answers), None);
         let began = self.reports.first().map_or("", |it| &it.began);
+        let ended_ms = self.reports.iter().map(|it| it.ended_ms).max().unwrap_or(0);
+        let seconds =
+            self.reports.first().map_or(0, |it| it.seconds + ended_ms.abs_diff(it.ended_ms) / 1000);
         let frame = PageFrame {
             title: format!("{}. Janus application test", capitalize(&self.verdict.to_string())),
-            top: [
-                "test".into(),
-                format_start_and_duration(began, self.reports.iter().map(|it| it.seconds).sum()),
-            ],
+            top: ["test".into(), format_start_and_duration(began, seconds)],
             data: None,
         };
         frame.wrap(html! {

@@ -140,9 +140,9 @@ impl<'a> FaultInjector<'a> {
         mut self,
         mut notify: impl FnMut(InjectorEvent<'_>),
     ) -> Result<Vec<InjectedFault>> {
-        let proxy = self.application.map(|it| it.proxy());
+        let application = self.application.map(Arc::as_ref);
         let mut schedule =
-            Schedule::draw(self.experiment, self.number, proxy, self.clock, &mut self.random);
+            Schedule::draw(self.experiment, self.number, application, self.clock, &mut self.random);
         let mut done: Vec<InjectedFault> = Vec::new();
         // Tasks for the faults that run in the background, such as a rolling restart. Dropping the
         // set cancels them.

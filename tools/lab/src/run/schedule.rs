@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use application_history::{Interception, Proxy, Route};
+use application_history::{Interception, Route};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::index;
 use tokio::task::JoinSet;
 
-use crate::experiment::{Experiment, Fault};
+use super::supervisor::ApplicationSupervisor;
+use crate::experiment::{Experiment, Fault, FaultTarget};
 use crate::publisher::RunClock;
 
 /// A request or response that the proxy holds for an aimed fault.
@@ -37,7 +38,7 @@ pub(super) enum Step {
 
 pub(super) struct Schedule<'a> {
     faults: &'a [Fault],
-    proxy: Option<&'a Proxy>,
+    application: Option<&'a ApplicationSupervisor>,
     clock: RunClock,
     timed: Vec<(u64, Step)>,
     /// The aimed faults that wait for their request.
@@ -53,7 +54,7 @@ impl<'a> Schedule<'a> {
     pub(super) fn draw(
         experiment: &'a Experiment,
         number: u32,
-        proxy: Option<&'a Proxy>,
+        application: Option<&'a ApplicationSupervisor>,
         clock: RunClock,
         random: &mut StdRng,
     ) -> Self {
@@ -75,7 +76,7 @@ impl<'a> Schedule<'a> {
         timed.sort_by_key(|(_, index)| (faults[*index].during.is_some(), *index));
         let timed =
             timed.into_iter().map(|(due_us, fault)| (due_us, Step::Inject { fault, held: None }));
-        Self { faults, proxy, clock, timed: timed.collect(), armed: JoinSet::new() }
+        Self { faults, application, clock, timed: timed.collect(), armed: JoinSet::new() }
     }
 
     pub(super) fn restore_at(&mut self, due_us: u64, fault: usize, injected: usize) {
@@ -102,8 +103,11 @@ impl<'a> Schedule<'a> {
                 (_, Step::Inject { fault, .. })
                     if let Some(aim) = self.faults[fault].aim.clone() =>
                 {
-                    let mut interception =
-                        self.proxy.context("no application is running")?.intercept(aim, None);
+                    let application = self.application.context("no application is running")?;
+                    if self.faults[fault].whom.contains(&FaultTarget::Application) {
+                        application.send_burst().await;
+                    }
+                    let mut interception = application.proxy().intercept(aim, None);
                     let Fault { hold_s, wait_s, .. } = self.faults[fault];
                     let [hold, wait] = [hold_s, wait_s].map(Duration::from_secs_f64);
                     self.armed.spawn(async move {

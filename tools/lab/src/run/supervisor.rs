@@ -13,6 +13,7 @@ use application_history::event::Event;
 use application_history::{Aim, ApplicationProgress, ProcessTree, Proxy, Recording, Side};
 use kafka::ApiKey;
 use tokio::process::Command;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use util::locks::lock;
 
@@ -25,7 +26,7 @@ const GRACE: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often the instances that have exited are started again.
 const RESTART_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a deployment waits for an instance to fetch records, so that SIGTERM finds it at work.
+/// How long a fault waits for an instance to fetch records, so as to find it at work.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a wait is extended while a coordinator holds the application up: the default of
 /// `max.poll.interval.ms`.
@@ -38,6 +39,8 @@ pub(super) struct ApplicationSupervisor {
     config: ApplicationConfig,
     directory: PathBuf,
     cluster: Bootstrap,
+    /// Asks the input producer for a burst.
+    bursts: Arc<Notify>,
     instances: Mutex<Vec<Instance>>,
     /// The first instance that has exited by itself and is not restarted.
     exit: OnceLock<(usize, ExitStatus)>,
@@ -79,10 +82,19 @@ impl ApplicationSupervisor {
         recording: Recording,
         directory: PathBuf,
         cluster: Bootstrap,
+        bursts: Arc<Notify>,
     ) -> Result<Arc<Self>> {
         let (instances, exit) = Default::default();
-        let supervisor =
-            Arc::new(Self { proxy, recording, config, directory, cluster, instances, exit });
+        let supervisor = Arc::new(Self {
+            proxy,
+            recording,
+            config,
+            directory,
+            cluster,
+            bursts,
+            instances,
+            exit,
+        });
         for _ in 0..supervisor.config.instance_count() {
             supervisor.add_instance()?;
         }
@@ -156,6 +168,26 @@ impl ApplicationSupervisor {
             }
         }
         Ok(())
+    }
+
+    /// Gives the application several records of each partition at once, and waits until it has them.
+    /// One that works on them in parallel then has some finished, and earlier ones not.
+    pub(super) async fn send_burst(&self) {
+        let Some(burst) = self.config.input_burst.filter(|_| self.config.input.is_some()) else {
+            return;
+        };
+        let count = self.recording.with_progress(|it| it.input_count()) + i64::from(burst);
+        self.bursts.notify_one();
+        let fetched = async {
+            while !self
+                .recording
+                .with_progress(|it| it.input_count() >= count && it.has_fetched_input())
+            {
+                sleep(POLL_INTERVAL / 10).await;
+            }
+        };
+        // Ignore a timeout: an application that is behind is at work anyway.
+        let _ = timeout(FETCH_TIMEOUT, fetched).await;
     }
 
     /// Signals one instance, or all.
@@ -234,6 +266,7 @@ impl ApplicationSupervisor {
             let api = if is_shared { ApiKey::ShareFetch } else { ApiKey::Fetch };
             let mut fetch =
                 self.proxy.intercept(Aim { side: Side::After, api, topic: None }, Some(number));
+            self.bursts.notify_one();
             fetch.wait(FETCH_TIMEOUT).await;
             fetch.release();
             sleep(POLL_INTERVAL).await;

@@ -118,8 +118,16 @@ impl TrialRunner<'_> {
                     starts = 1;
                 }
                 Some(clash) => {
-                    *if is_twice { &mut why_once } else { &mut why_in_turn } = Some(clash);
+                    let has_run_twice = is_twice
+                        && trials
+                            .iter()
+                            .any(|it| it.1.is_some() && it.0.instances != Instances::One);
+                    *if is_twice && !has_run_twice { &mut why_once } else { &mut why_in_turn } =
+                        Some(clash);
                     arrangements.remove(0);
+                    if has_run_twice {
+                        arrangements = vec![(true, 1)];
+                    }
                 }
             }
         }

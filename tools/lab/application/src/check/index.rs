@@ -22,6 +22,8 @@ pub(super) struct IndexedHistory<'a> {
     /// The time of the first injected fault. Only waiting after this time is measured, so that the
     /// application's startup does not count as an outage.
     pub first_fault_us: Option<u64>,
+    /// When the last of the first instances began to receive records.
+    pub ready_us: u64,
     pub recovered_us: Option<u64>,
     pub last_stop_us: Option<u64>,
     /// The instance and the start time of each process of the application, in that time's order.
@@ -97,6 +99,7 @@ impl<'a> IndexedHistory<'a> {
             stopped: Vec::new(),
             incomplete: Vec::new(),
             first_fault_us: None,
+            ready_us: 0,
             recovered_us: history
                 .entries
                 .iter()
@@ -115,6 +118,12 @@ impl<'a> IndexedHistory<'a> {
         };
         let mut transactions = Transactions::default();
         history.entries.iter().for_each(|entry| index.add(entry, &mut transactions));
+        let calm = history.entries.iter().take_while(|it| index.is_calm(0, it.at_us));
+        let mut instances = HashSet::new();
+        let firsts = calm.filter(|it| {
+            it.event.received().is_some() && instances.insert(index.clients.instance(&it.event))
+        });
+        index.ready_us = firsts.map(|it| it.at_us).max().unwrap_or(0);
         if history.entries.last().is_none_or(|it| it.event != Event::End) {
             index.incomplete.push("the history is truncated".into());
         }

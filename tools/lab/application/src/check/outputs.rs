@@ -158,7 +158,12 @@ impl<'h, 'a> OutputChecker<'_, 'h, 'a> {
         let next_us =
             inputs[1..].iter().find_map(|it| Some(self.attempts_of(it).first()?.entry.at_us));
         let occasion = match next_us {
-            Some(_) if next_us < history.first_fault_us => Some(Occasion::Start),
+            Some(_)
+                if self.fetches_of(input).any(|it| it.at_us < history.ready_us)
+                    && next_us < history.first_fault_us =>
+            {
+                Some(Occasion::Start)
+            }
             None if self.is_after_recovery(input) => Some(Occasion::End),
             _ => None,
         };

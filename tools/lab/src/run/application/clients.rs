@@ -1,7 +1,7 @@
 //! The clients that the lab runs alongside a user application. They bypass the proxy.
 
 use std::collections::BTreeMap;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use admin_client::{Bootstrap, Client};
@@ -12,7 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{interval, sleep, timeout};
 
@@ -42,6 +42,7 @@ impl InputProducer {
         system: &dyn SystemUnderTest,
         experiment: &Experiment,
         recording: &Recording,
+        bursts: Arc<Notify>,
     ) -> Result<Option<Self>> {
         let Some(topic) = experiment.application.input.clone() else { return Ok(None) };
         let mut config = config(
@@ -54,6 +55,7 @@ impl InputProducer {
             .context("cannot create a producer")?;
         let (settings, watched) = (experiment.application.clone(), recording.clone());
         let (templates, backlog) = (settings.input_templates(), settings.input_backlog);
+        let burst = (settings.input_burst.unwrap_or(0) * experiment.load.partitions) as usize;
         let is_behind = move || {
             backlog.is_some_and(|backlog| {
                 watched.with_progress(|it| it.is_behind(backlog, watched.now_us()))
@@ -102,6 +104,7 @@ impl InputProducer {
                             sent = Instant::now();
                         }
                     }
+                    () = bursts.notified() => pending.extend(numbers.by_ref().take(burst).map(&send)),
                     Some(()) = pending.next() => {}
                     _ = &mut stopped => break,
                 }

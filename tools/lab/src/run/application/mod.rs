@@ -13,6 +13,7 @@ use anyhow::{Context, Result, bail};
 use application_history::event::{Event, Expectations};
 use application_history::{ApplicationProgress, FindingKind, Proxy, Recording};
 use health::Role;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use util::locks::lock;
 
@@ -106,7 +107,10 @@ impl<'a> ApplicationWorkload<'a> {
             .await
             .context("the cluster was not healthy before the first fault")?;
         let proxy = self.start_proxy().await?;
-        self.input = InputProducer::start(system.as_ref(), experiment, &self.recording).await?;
+        let bursts = Arc::<Notify>::default();
+        self.input =
+            InputProducer::start(system.as_ref(), experiment, &self.recording, bursts.clone())
+                .await?;
         let (recording, directory) = (self.recording.clone(), self.directory.clone());
         let supervisor = ApplicationSupervisor::start(
             application.clone(),
@@ -114,6 +118,7 @@ impl<'a> ApplicationWorkload<'a> {
             recording,
             directory,
             bootstrap.clone(),
+            bursts,
         )?;
         self.leader_watcher.spawn(watch_leaders(
             bootstrap,
