@@ -55,6 +55,19 @@ class Sequence:
             self.do(f"start {self.down.pop()}")
         wait_until("a healthy cluster", lambda: self.cluster.attempt("status").returncode == 0, timeout=90)
 
+    def choose(self, who):
+        servers = []
+
+        def has_found():
+            status = self.status()
+            found = [f"controller {it['id']}" for it in status["controllers"] if it["role"] == who]
+            found += [f"broker {it['id']}" for it in status["brokers"] if who == "broker"]
+            servers.extend(it for it in found if it not in self.down)
+            return servers
+
+        wait_until(f"a server that is {who}", has_found, timeout=90)
+        return self.random.choice(servers)
+
     def operate(self):
         operation = self.random.choice(["kill", "kill", "pause", "pause", "restart", "stop", "switch"])
         who = self.random.choice(["active", "active", "active", "standby", "broker"])
@@ -64,12 +77,9 @@ class Sequence:
             who = "broker" if self.down[0].startswith("broker") else who.replace("broker", "standby")
         else:
             self.restore()
-        status = self.status()
         if operation == "switch":
-            return self.do(f"mode switch --to {'raft' if status['mode'] == 'zookeeper' else 'zookeeper'}")
-        servers = [f"controller {it['id']}" for it in status["controllers"] if it["role"] == who]
-        servers += [f"broker {it['id']}" for it in status["brokers"] if who == "broker"]
-        server = self.random.choice([it for it in servers if it not in self.down])
+            return self.do(f"mode switch --to {'raft' if self.status()['mode'] == 'zookeeper' else 'zookeeper'}")
+        server = self.choose(who)
         self.do(f"{operation} {server}")
         if operation == "pause":
             time.sleep(self.random.choice([0.6, 1.5, 5]))
