@@ -184,6 +184,9 @@ impl Test {
     fn read_samples(&self) -> Result<Vec<String>, UsageError> {
         let Some(path) = &self.input_file else { return Ok(Vec::new()) };
         let text = text::read(path).map_err(|error| UsageError::new(error.to_string()))?;
+        if serde_json::from_str::<serde::de::IgnoredAny>(&text).is_ok() {
+            return Ok(vec![text.trim().to_owned()]);
+        }
         let samples = Vec::from_iter(
             text.split(['\r', '\n']).filter(|it| !it.trim().is_empty()).map(String::from),
         );

@@ -80,8 +80,7 @@ impl Waits {
                 stale.iter().find(|(moved, it)| moved.at_us < to_us && it.entry.at_us > from_us);
             let cause = stale.map(|_| ClientSideCause::LongRequestTimeout);
             findings.count(FindingKind::SlowWrite, cause, topic, || {
-                let what =
-                    format!("a record waited {} ms, and the limit is {limit} ms", wait_us / 1000);
+                let what = format!("a record waited {} ms, more than {limit} ms", wait_us / 1000);
                 let waited = stale.into_iter().flat_map(|(moved, it)| [*moved, it.entry]);
                 let events = [write.first.entry, write.last.entry].into_iter().chain(waited);
                 (example_of(history, write.first, what), events.collect())

@@ -28,6 +28,9 @@ const PENDING_MAX: usize = 50_000;
 /// The interval between input records while `application.input_backlog` is reached. The input never
 /// stops, because a backlog may consist of records that the application has lost.
 const TRICKLE_INTERVAL: Duration = Duration::from_secs(2);
+/// A burst is repeated until the fault strikes, because its request may come after the first one.
+const BURST_INTERVAL: Duration = Duration::from_millis(300);
+const BURST_REPEATS: u32 = 5;
 
 /// Produces records with tokens to `application.input` until it is finished or dropped.
 pub(super) struct InputProducer {
@@ -61,6 +64,7 @@ impl InputProducer {
                 watched.with_progress(|it| it.is_behind(backlog, watched.now_us()))
             })
         };
+        let faults = recording.clone();
         let (partitions, recording) = (experiment.load.partitions, recording.clone());
         let send = move |number: u32| {
             let (producer, topic, recording) = (producer.clone(), topic.clone(), recording.clone());
@@ -95,7 +99,8 @@ impl InputProducer {
         let ((stop, mut stopped), mut task) = (oneshot::channel(), JoinSet::new());
         task.spawn(async move {
             let (mut pending, mut numbers) = (FuturesUnordered::new(), partitions..u32::MAX);
-            let mut sent = Instant::now();
+            let (mut sent, mut repeats, mut burst_schedule) =
+                (Instant::now(), 0, interval(BURST_INTERVAL));
             loop {
                 tokio::select! {
                     _ = schedule.tick(), if pending.len() < PENDING_MAX => {
@@ -104,7 +109,17 @@ impl InputProducer {
                             sent = Instant::now();
                         }
                     }
-                    () = bursts.notified() => pending.extend(numbers.by_ref().take(burst).map(&send)),
+                    () = bursts.notified() => {
+                        pending.extend(numbers.by_ref().take(burst).map(&send));
+                        repeats = BURST_REPEATS;
+                        burst_schedule.reset();
+                    }
+                    _ = burst_schedule.tick(), if repeats > 0 => {
+                        repeats -= 1;
+                        if !is_behind() && !faults.with_progress(|it| it.has_fault()) {
+                            pending.extend(numbers.by_ref().take(burst).map(&send));
+                        }
+                    }
                     Some(()) = pending.next() => {}
                     _ = &mut stopped => break,
                 }

@@ -173,7 +173,7 @@ impl<'a> ApplicationWorkload<'a> {
                 .as_ref()
                 .is_some_and(|name| !it.acknowledged_us.contains_key(name)) =>
             {
-                Some("produced no output")
+                Some("produced nothing to the topic that is named as its output")
             }
             (false, false) => {
                 Some("produced and consumed no record; a consumer needs application.input")
