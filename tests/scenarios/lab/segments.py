@@ -93,7 +93,9 @@ def read_partition(directory: Path) -> list[Record]:
 
 
 def read(cluster: Path, topic: str) -> list[Record]:
-    return [record for it in cluster.glob(f"{topic}-*") for record in read_partition(it)]
+    # A directory with a longer name has retired records, which are in no log.
+    partitions = (it for it in cluster.glob(f"{topic}-*") if it.name.removeprefix(f"{topic}-").isdigit())
+    return [record for it in partitions for record in read_partition(it)]
 
 
 def committed_offsets(cluster: Path) -> dict[int, int]:
