@@ -104,13 +104,12 @@ impl ApplicationConfig {
         if self.tokens { token::of_input(index) } else { index }
     }
 
-    /// The templates of the inputs. Those of a named output need no token: their keys trace them.
     pub(crate) fn input_templates(&self) -> Vec<String> {
         let own = [self.input_value.clone().unwrap_or_else(|| "{n}".into())];
         let templates = if self.input_values.is_empty() { &own[..] } else { &self.input_values };
-        match self.output.is_some() || !self.tokens {
-            true => templates.to_vec(),
-            false => templates.iter().map(|it| token::add_placeholder(it)).collect(),
+        match self.tokens {
+            false => templates.to_vec(),
+            true => templates.iter().map(|it| token::add_placeholder(it)).collect(),
         }
     }
 
