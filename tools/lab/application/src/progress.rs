@@ -12,6 +12,8 @@ pub(crate) const SESSION_TIMEOUT_MS: u32 = 45_000;
 const ASSIGNMENT_WAIT_US: u64 = (SESSION_TIMEOUT_MS as u64 + 5_000) * 1000;
 /// The shortest time for which the lab waits for the retry of a failed record.
 const RETRY_WAIT_MIN_US: u64 = 5_000_000;
+/// How long fetched records may take to get from the client library to the application.
+const POLL_US: u64 = 50_000;
 /// After this time, a member that has fetched nothing is taken to have no partitions.
 const IDLE_MEMBER_US: u64 = 12_000_000;
 
@@ -59,7 +61,8 @@ pub struct ApplicationProgress {
 /// What the current process of an instance has done.
 #[derive(Debug, Default)]
 pub(crate) struct InstanceProgress {
-    has_fetched: bool,
+    /// The time, the partition and the end offset of the last records that it has received.
+    last_fetch: Option<(u64, TopicPartition, i64)>,
     has_produced: bool,
     member_since_us: Option<u64>,
     groups: BTreeSet<String>,
@@ -100,9 +103,19 @@ impl ApplicationProgress {
     /// Whether the current process of an instance has taken up its work.
     pub fn is_ready(&self, instance: usize, now_us: u64) -> bool {
         self.instances.get(&instance).is_some_and(|it| {
-            it.has_fetched
+            it.last_fetch.is_some()
                 || it.has_produced && self.first_fetch_us.is_none()
                 || it.member_since_us.is_some_and(|it| now_us > it + IDLE_MEMBER_US)
+        })
+    }
+
+    /// Whether an instance has had time to take its last records from the client library, and has
+    /// neither answered nor committed them.
+    pub fn holds_records(&self, instance: usize, now_us: u64) -> bool {
+        let last_fetch = self.instances.get(&instance).and_then(|it| it.last_fetch.as_ref());
+        last_fetch.is_some_and(|(at_us, partition, to)| {
+            now_us >= at_us + POLL_US
+                && self.positions.get(partition).is_some_and(|it| it.done() < *to)
         })
     }
 
@@ -112,8 +125,9 @@ impl ApplicationProgress {
         if one.transactional_ids.len() == 1 && one.transactional_ids == other.transactional_ids {
             return Some("two instances use the same transactional.id, and fence each other");
         }
-        let is_apart =
-            one.has_fetched && other.has_fetched && one.groups.is_disjoint(&other.groups);
+        let is_apart = one.last_fetch.is_some()
+            && other.last_fetch.is_some()
+            && one.groups.is_disjoint(&other.groups);
         is_apart.then_some("two instances read their input without a common group")
     }
 
@@ -226,7 +240,10 @@ impl ApplicationProgress {
                 instance.timeout_ms = instance.timeout_ms.max(timeout_ms);
             }
             Event::Heartbeat { .. } => _ = instance.member_since_us.get_or_insert(at_us),
-            _ => instance.has_fetched |= event.received().is_some(),
+            _ if let Some((partition, to)) = event.received() => {
+                instance.last_fetch = Some((at_us, partition.clone(), to))
+            }
+            _ => {}
         }
     }
 

@@ -107,7 +107,7 @@ impl<'a> Schedule<'a> {
                     if self.faults[fault].whom.contains(&FaultTarget::Application) {
                         application.send_burst().await;
                     }
-                    let mut interception = application.proxy().intercept(aim, None);
+                    let mut interception = application.proxy().intercept(aim);
                     let Fault { hold_s, wait_s, .. } = self.faults[fault];
                     let [hold, wait] = [hold_s, wait_s].map(Duration::from_secs_f64);
                     self.armed.spawn(async move {

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 use admin_client::{Bootstrap, Client};
 use anyhow::{Context, Result, bail};
 use application_history::event::Event;
-use application_history::{Aim, ApplicationProgress, ProcessTree, Proxy, Recording, Side};
-use kafka::ApiKey;
+use application_history::{ApplicationProgress, ProcessTree, Proxy, Recording};
 use tokio::process::Command;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -262,14 +261,13 @@ impl ApplicationSupervisor {
         }
         let (count, mut unconfirmed) = (lock(&self.instances).len(), None);
         for number in (0..count).take_while(|_| self.exit().is_none()) {
-            let is_shared = self.recording.with_progress(|it| it.share_group.is_some());
-            let api = if is_shared { ApiKey::ShareFetch } else { ApiKey::Fetch };
-            let mut fetch =
-                self.proxy.intercept(Aim { side: Side::After, api, topic: None }, Some(number));
             self.bursts.notify_one();
-            fetch.wait(FETCH_TIMEOUT).await;
-            fetch.release();
-            sleep(POLL_INTERVAL).await;
+            // Ignore a timeout: an instance that answers at once holds nothing back.
+            let _ = timeout(
+                FETCH_TIMEOUT,
+                self.wait_until(|it, now_us| it.holds_records(number, now_us)),
+            )
+            .await;
             self.terminate(number..number + 1, Signal::Stop).await;
             self.match_process_to_faults(number, &mut lock(&self.instances)[number])?;
             unconfirmed = unconfirmed.or(self.why_not_ready(number).await);

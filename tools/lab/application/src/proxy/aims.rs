@@ -66,6 +66,7 @@ impl Interception {
 #[derive(Debug)]
 struct ArmedAim {
     aim: Aim,
+    /// The instance whose message has matched.
     instance: Option<usize>,
     /// `None` once a message has matched.
     receiver: Option<oneshot::Sender<Route>>,
@@ -76,10 +77,10 @@ struct ArmedAim {
 pub(super) struct Aims(Mutex<Vec<ArmedAim>>);
 
 impl Aims {
-    pub(super) fn arm(&self, aim: Aim, instance: Option<usize>) -> Interception {
+    pub(super) fn arm(&self, aim: Aim) -> Interception {
         let ((sender, receiver), (release, is_released)) =
             (oneshot::channel(), watch::channel(false));
-        lock(&self.0).push(ArmedAim { aim, instance, receiver: Some(sender), is_released });
+        lock(&self.0).push(ArmedAim { aim, instance: None, receiver: Some(sender), is_released });
         Interception { receiver, is_released: release }
     }
 

@@ -120,9 +120,9 @@ impl Proxy {
         &self.network
     }
 
-    /// Holds the next request or response that `aim` names, of one instance or of any.
-    pub fn intercept(&self, aim: Aim, instance: Option<usize>) -> Interception {
-        self.aims.arm(aim, instance)
+    /// Holds the next request or response that `aim` names.
+    pub fn intercept(&self, aim: Aim) -> Interception {
+        self.aims.arm(aim)
     }
 
     pub fn has_connections(&self, instance: usize) -> bool {

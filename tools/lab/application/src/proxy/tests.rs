@@ -87,10 +87,10 @@ async fn only_a_successful_response_is_dropped_and_it_is_not_recorded_as_an_ack(
     let mut wired = ProxyFixture::new().await;
     let aim =
         |topic: &str| Aim { side: Side::After, api: ApiKey::Produce, topic: Some(topic.into()) };
-    assert_eq!(wired.proxy.intercept(aim("t"), None).wait(Duration::ZERO).await, None);
-    let _other_topic = wired.proxy.intercept(aim("u"), None);
+    assert_eq!(wired.proxy.intercept(aim("t")).wait(Duration::ZERO).await, None);
+    let _other_topic = wired.proxy.intercept(aim("u"));
     assert!(wired.produce(0).await.is_some());
-    let mut interception = wired.proxy.intercept(aim("t"), None);
+    let mut interception = wired.proxy.intercept(aim("t"));
     let dropped = tokio::spawn(async move { interception.wait(Duration::MAX).await });
     assert!(wired.produce(6).await.is_some());
     assert!(wired.produce(0).await.is_none());
@@ -108,7 +108,7 @@ async fn a_held_commit_reaches_the_broker_and_the_history_only_if_it_is_released
     for is_released in [false, true] {
         let mut wired = ProxyFixture::new().await;
         let aim = Aim { side: Side::Before, api: ApiKey::OffsetCommit, topic: None };
-        let mut interception = wired.proxy.intercept(aim, None);
+        let mut interception = wired.proxy.intercept(aim);
         let topic = OffsetCommitRequestTopic {
             name: "t".into(),
             partitions: vec![Default::default()],
