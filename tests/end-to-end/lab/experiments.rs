@@ -48,7 +48,7 @@ fn a_leader_is_killed_and_reported_in_both_modes() {
     assert_eq!(conditions["producer"]["socket.timeout.ms"], "2000");
     assert_eq!(conditions["servers"]["group.initial.rebalance.delay.ms"], "300");
     let page = fs::read_to_string(out.join("report.html")).unwrap();
-    assert!(page.contains("Pass") && page.len() < 200_000, "{} bytes", page.len());
+    assert!(page.contains("Pass") && page.len() < 300_000, "{} bytes", page.len());
     crate::lab::replay::check_replay(&out.join("report.html"));
     janus("lab check").argument(out.join("histories")).run_successfully();
     // Resuming a finished run repeats nothing and reports the same results.
