@@ -69,6 +69,8 @@ pub fn check_and_measure(history: &History) -> (Verdict, Waits) {
     let sources =
         Vec::from_iter(consumptions.iter().filter(|it| history.is_input(&it.log.partition.0)));
     let under_way = &commits::tokens_under_way(&history, &consumptions);
+    let has_finished =
+        findings.verdict.incomplete.is_empty() && unread.is_none() && history.stopped.is_empty();
     let (mut traces, mut doubts) = (BTreeMap::new(), BTreeSet::new());
     for topic in BTreeSet::from_iter(history.partitions.keys().map(|it| it.0.as_str())) {
         let attempts = history.attempts.get(topic).map_or(&[][..], Vec::as_slice);
@@ -78,9 +80,6 @@ pub fn check_and_measure(history: &History) -> (Verdict, Waits) {
         let (writes, doubt) = retries::merge(&history, topic, attempts);
         let copies = writes::check(&history, topic, &writes, &mut findings);
         latencies.extend(waits.measure_writes(&history, topic, &writes, &mut findings));
-        let has_finished = findings.verdict.incomplete.is_empty()
-            && unread.is_none()
-            && history.stopped.is_empty();
         let checker =
             OutputChecker { history: &history, topic, copies: &copies, under_way, has_finished };
         // Tokens decide what equal contents cannot.
