@@ -28,10 +28,16 @@ async function connectProducer(config) {
   return producer;
 }
 
-// Resolves when the consumer has crashed.
+// When a request that spans partitions is retried, KafkaJS skips the brokers that have answered, and with them the
+// records whose partition has moved there. So each record is sent alone.
+async function sendEach(sender, { topic, messages }) {
+  for (const message of messages) await sender.send({ topic, messages: [message] });
+}
+
+// Resolves when the consumer has crashed and does not restart.
 async function consume(groupId, topic, handle, config = {}) {
   const consumer = kafka.consumer({ groupId, maxWaitTimeInMs: 500, ...config });
-  const crash = new Promise(resolve => consumer.on(consumer.events.CRASH, resolve));
+  const crash = new Promise(resolve => consumer.on(consumer.events.CRASH, it => it.payload.restart || resolve()));
   await consumer.connect();
   await consumer.subscribe({ topic, ...(mistake !== 'latest' && { fromBeginning: true }) });
   await consumer.run({
@@ -71,16 +77,17 @@ async function pipeline() {
   const producer = await connectProducer(settings);
   await consume('billing', 'orders', async ({ commit, invoices }) => {
     if (mistake === 'commit-first') await commit();
-    await producer.send(invoices);
+    await sendEach(producer, invoices);
     if (mistake !== 'commit-first') await commit();
   });
+  process.exit(1);
 }
 
 async function copyInTransactions() {
   const producer = await connectProducer({ ...idempotent, transactionalId: 'billing' });
   const copy = async ({ commit, invoices, offsets }) => {
     const transaction = await producer.transaction();
-    await transaction.send(invoices);
+    await sendEach(transaction, invoices);
     if (mistake !== 'offsets-outside') await transaction.sendOffsets({ consumerGroupId: 'billing', topics: offsets });
     await transaction.commit();
     if (mistake === 'offsets-outside') await commit();
