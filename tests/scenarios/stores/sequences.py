@@ -92,7 +92,9 @@ class Sequence:
 
     def disagreements(self, since):
         listed = json.loads(self.cluster.janus("explain --list --output json"))
-        listed = [it for it in listed.get("outages", listed["failovers"]) if it["began_unix_ms"] / 1000 > since]
+        listed = listed.get("outages", listed["failovers"])
+        # The start of a pause is an estimate, which may lie just before the sequence.
+        listed = [it for it in listed if (it["began_unix_ms"] + it["duration_ms"]) / 1000 > since]
 
         def spans(is_wanted):
             return [
