@@ -8,6 +8,7 @@
 //! older server therefore reads every message that it understands, and reports the others as too
 //! new instead of corrupt.
 
+use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -107,7 +108,31 @@ fn required_janus_version(records: &[Record]) -> Level {
 
 pub(crate) fn encode<T: Serialize + ?Sized>(level: Level, value: &T) -> Vec<u8> {
     let format = u8::try_from(level).unwrap_or(u8::MAX);
-    postcard::to_extend(value, vec![format]).expect("memory takes everything")
+    postcard::serialize_with_flavor(value, Appending(vec![format]))
+        .expect("memory takes everything")
+}
+
+/// Appends byte by byte. Most values are one byte long, and postcard's own flavors call `memcpy`
+/// for each.
+struct Appending(Vec<u8>);
+
+impl Flavor for Appending {
+    type Output = Vec<u8>;
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<Vec<u8>> {
+        Ok(self.0)
+    }
+}
+
+/// The number of records in a batch that [`decode_records`] has accepted, and their bytes.
+pub(crate) fn split_record_count(batch: &[u8]) -> (usize, &[u8]) {
+    postcard::take_from_bytes(&batch[1..]).expect("a valid batch begins with its length")
 }
 
 /// Encodes `value` for hashing, and passes the bytes to `read`. Small values, which are the vast

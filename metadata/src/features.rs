@@ -30,6 +30,8 @@ pub const GROUP_VERSION: &str = "group.version";
 /// Kafka's share group feature. Level 1 enables share groups (KIP-932), and level 2 their dead
 /// letters (KIP-1191).
 pub const SHARE_VERSION: &str = "share.version";
+/// Which hash the metadata's [`crate::Fingerprint`] uses for partitions. Level 1 is the fast one.
+pub const FINGERPRINT_VERSION: &str = "janus.fingerprint.version";
 
 /// The name of the feature from whose level admin tools infer the cluster's Kafka release.
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -51,7 +53,7 @@ pub const REPLICA_STATES: Level = 4;
 /// have lost nothing, each partition's [`crate::LogFacts`], explicit assignments, address ranges in
 /// ACLs, and share groups.
 pub const RELEASE_0_4: Level = 5;
-/// The `janus.version` of every format that release 0.5.0 adds: former mirrors.
+/// The `janus.version` of every format that release 0.5.0 adds: former mirrors, and fast fingerprints.
 pub const RELEASE_0_5: Level = 6;
 /// The highest `janus.version` that this build supports.
 pub const LATEST: Level = RELEASE_0_5;
@@ -69,6 +71,7 @@ pub const TABLE: FeatureTable = FeatureTable(&[
     LevelRequirement { feature: SHARE_VERSION, level: 1, requires: RELEASE_0_4 },
     LevelRequirement { feature: SHARE_VERSION, level: 2, requires: RELEASE_0_4 },
     LevelRequirement { feature: JANUS_VERSION, level: RELEASE_0_5, requires: RELEASE_0_5 },
+    LevelRequirement { feature: FINGERPRINT_VERSION, level: 1, requires: RELEASE_0_5 },
 ]);
 
 /// The Kafka features whose levels follow from `janus.version`. They are not stored in the metadata.

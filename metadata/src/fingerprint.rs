@@ -6,27 +6,60 @@
 //! `broker/src/control/received.rs`.
 //!
 //! An entry's hash is the first eight bytes of SHA-256 over its encoded kind, key and value, and
-//! the sum is modulo 2^64.
+//! the sum is modulo 2^64. A failover changes very many partitions, so from
+//! `janus.fingerprint.version` 1 on a partition's hash is FNV-1a over its encoded value, with the
+//! finalizer of MurmurHash3. That is too cheap to be worth storing with the entry.
 
+use std::hash::Hasher;
 use std::sync::Arc;
 
+use fnv::FnvHasher;
 use imbl::OrdMap;
+use postcard::ser_flavors::Flavor;
 use security::{AclEntry, Acls, ResourcePattern};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
-use crate::codec;
+use crate::{Partition, codec};
 
 /// The sum of the hashes of an image's entries. Its methods update an entry and the sum together,
 /// so that they stay consistent.
 ///
 /// Servers of different versions compare it, so `tests/codec.rs` pins the hashed bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Fingerprint(u64);
+pub struct Fingerprint {
+    sum: u64,
+    hashes_partitions_fast: bool,
+}
 
 impl Fingerprint {
     pub fn value(self) -> u64 {
-        self.0
+        self.sum
+    }
+
+    /// Changes the hash of partitions. `partitions` are all that the sum includes.
+    pub(crate) fn set_fast<'a>(
+        &mut self,
+        is_fast: bool,
+        partitions: impl Iterator<Item = &'a Arc<Partition>>,
+    ) {
+        if self.hashes_partitions_fast != is_fast {
+            let difference = |it: &Arc<Partition>| {
+                hash_partition(it, is_fast).wrapping_sub(hash_partition(it, !is_fast))
+            };
+            self.sum = partitions.map(difference).fold(self.sum, u64::wrapping_add);
+            self.hashes_partitions_fast = is_fast;
+        }
+    }
+
+    pub(crate) fn replace_partition(
+        &mut self,
+        before: Option<&Partition>,
+        after: Option<&Partition>,
+    ) {
+        let [before, after] = [before, after]
+            .map(|it| it.map_or(0, |it| hash_partition(it, self.hashes_partitions_fast)));
+        self.sum = self.sum.wrapping_sub(before).wrapping_add(after);
     }
 
     /// Inserts an entry into a map, and returns the previous value.
@@ -93,15 +126,44 @@ impl Fingerprint {
     }
 
     fn add(&mut self, kind: &str, key: &impl Serialize, value: &(impl Serialize + ?Sized)) {
-        self.0 = self.0.wrapping_add(hash(kind, key, value));
+        self.sum = self.sum.wrapping_add(hash(kind, key, value));
     }
 
     fn subtract(&mut self, kind: &str, key: &impl Serialize, value: &(impl Serialize + ?Sized)) {
-        self.0 = self.0.wrapping_sub(hash(kind, key, value));
+        self.sum = self.sum.wrapping_sub(hash(kind, key, value));
     }
 }
 
 fn hash(kind: &str, key: &impl Serialize, value: &(impl Serialize + ?Sized)) -> u64 {
     let digest = codec::with_bytes_for_hashing(&(kind, key, value), |bytes| Sha256::digest(bytes));
     u64::from_be_bytes(*digest.first_chunk().expect("a digest has 32 bytes"))
+}
+
+fn hash_partition(partition: &Partition, is_fast: bool) -> u64 {
+    if !is_fast {
+        return hash("partition", &partition.id, partition);
+    }
+    let hashed = postcard::serialize_with_flavor(partition, Hashing(FnvHasher::default()));
+    // Without the finalizer, similar entries would have similar hashes, which can cancel in a sum.
+    let mix = |hash: u64, factor: u64| (hash ^ (hash >> 33)).wrapping_mul(factor);
+    [0xff51_afd7_ed55_8ccd, 0xc4ce_b9fe_1a85_ec53, 1]
+        .into_iter()
+        .fold(hashed.expect("hashing cannot fail"), mix)
+}
+
+/// Hashes an encoding instead of storing it.
+struct Hashing(FnvHasher);
+
+impl Flavor for Hashing {
+    type Output = u64;
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.write(&[byte]);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<u64> {
+        Ok(self.0.finish())
+    }
 }

@@ -12,7 +12,9 @@ use imbl::{OrdMap, OrdSet};
 use security::{Acls, QuotaEntity, QuotaKey, Quotas, ScramCredential, ScramMechanism};
 use uuid::Uuid;
 
-use crate::features::{FeatureLevels, INITIAL, JANUS_VERSION, Level, RELEASE_0_4, RELEASE_0_5};
+use crate::features::{
+    FINGERPRINT_VERSION, FeatureLevels, INITIAL, JANUS_VERSION, Level, RELEASE_0_4, RELEASE_0_5,
+};
 use crate::{
     Broker, BrokerId, ConfigResource, Controller, ControllerId, DeletionProof, Feature,
     Fingerprint, Lineage, Mirror, MirroredName, ModeRecord, Partition, Position, ProducerIds,
@@ -151,14 +153,15 @@ impl ClusterImage {
             }
             Record::FeatureLevels(it) => {
                 sum.set(&mut self.feature_levels, "feature-levels", Arc::new(it.clone()));
+                sum.set_fast(it.level(FINGERPRINT_VERSION) > 0, self.partitions.values());
                 self.acls.matches_ranges = it.level(JANUS_VERSION) >= RELEASE_0_4;
             }
         }
     }
 
     fn insert_partition(&mut self, partition: &Arc<Partition>) {
-        let (id, value) = (partition.id.clone(), partition.clone());
-        let before = self.fingerprint.put(&mut self.partitions, "partition", id, value);
+        let before = self.partitions.insert(partition.id.clone(), partition.clone());
+        self.fingerprint.replace_partition(before.as_deref(), Some(partition));
         if before.as_ref().is_none_or(|it| it.assignment() != partition.assignment()) {
             let bytes = self.assignment_bytes.entry(partition.id.topic.clone()).or_default();
             *bytes += partition.assignment_bytes();
@@ -203,8 +206,8 @@ impl ClusterImage {
         let ids: Vec<TopicPartition> =
             self.partitions_of(name).map(|partition| partition.id.clone()).collect();
         for id in ids {
-            if let Some(partition) = self.fingerprint.remove(&mut self.partitions, "partition", &id)
-            {
+            if let Some(partition) = self.partitions.remove(&id) {
+                self.fingerprint.replace_partition(Some(&partition), None);
                 self.unindex_leaderless_and_isr_state(&partition);
                 self.unindex_replicas(&partition, &[]);
             }

@@ -60,5 +60,5 @@ pub use partition_states::{
     LogFacts, RemovedReplica, ReplicaState, ReplicaStates, SharedReplicaStates,
 };
 pub use record::*;
-pub use store::{Leadership, MetadataStore};
+pub use store::{Leadership, MetadataStore, PreparedCommit};
 pub use switch::{Mode, ModeRecord, StoreLocation};

@@ -1,10 +1,16 @@
 //! The trait that the ZooKeeper store and the raft store both implement.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
+use bytes::Bytes;
 use tokio::sync::watch;
 
 use crate::identity::StoreConflict;
-use crate::{ClusterImage, CommitError, ControllerEpoch, ControllerId, Offset, Record};
+use crate::{
+    ClusterImage, CommitError, ControllerEpoch, ControllerId, Fingerprint, Offset, Position,
+    Record, codec,
+};
 
 /// A store's view of the controller election. `leader` is `None` while there is no leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,4 +63,41 @@ pub trait MetadataStore: Send + Sync {
         epoch: ControllerEpoch,
         records: &[Record],
     ) -> Result<Offset, CommitError>;
+
+    /// Like [`Self::commit`], but the store may reuse the controller's work.
+    async fn commit_prepared(
+        &self,
+        epoch: ControllerEpoch,
+        prepared: &Arc<PreparedCommit>,
+    ) -> Result<Offset, CommitError> {
+        self.commit(epoch, &prepared.records).await
+    }
+}
+
+/// The records of one commit, which the active controller has already encoded and applied.
+#[derive(Debug)]
+pub struct PreparedCommit {
+    pub records: Vec<Record>,
+    pub encoded: Bytes,
+    /// The image that results from the records.
+    pub image: Arc<ClusterImage>,
+    /// Identifies the image that they were applied to.
+    before: (Fingerprint, Option<Position>),
+}
+
+impl PreparedCommit {
+    pub fn new(before: &ClusterImage, records: Vec<Record>, image: ClusterImage) -> Self {
+        let encoded = codec::encode_records(&records).into();
+        Self {
+            records,
+            encoded,
+            image: Arc::new(image),
+            before: (before.fingerprint, before.copied),
+        }
+    }
+
+    /// Whether [`Self::image`] is the result of applying the batch `encoded` to `image`.
+    pub fn is_result_of(&self, image: &ClusterImage, encoded: &[u8]) -> bool {
+        self.before == (image.fingerprint, image.copied) && self.encoded == encoded
+    }
 }

@@ -69,7 +69,11 @@ fn encodings_added_in(level: Level) -> String {
                     | Record::LastBrokerEpoch(_)
             )
     });
-    for (name, records) in [("Sample", held), ("Epoch", vec![Record::LastBrokerEpoch(7)])] {
+    let fast = [&held[..], &[Record::FeatureLevels(FeatureLevels::at(level))]].concat();
+    let fast = (level == 6).then_some(("Fast", fast));
+    for (name, records) in
+        [("Sample", held), ("Epoch", vec![Record::LastBrokerEpoch(7)])].into_iter().chain(fast)
+    {
         let fingerprint = ClusterImage::from_records(&records).fingerprint.value();
         line("fingerprint", name.into(), fingerprint.to_be_bytes().to_vec());
     }
@@ -422,10 +426,19 @@ fn sample_records() -> Vec<Record> {
         Record::Mirror(mirror(MirrorState::Stopped(StopReason::Unreadable))),
         Record::Mirror(mirror(MirrorState::Stopped(StopReason::Unverified))),
         Record::Mirror(mirror(MirrorState::Promoted { leader_epoch: 3, partitions: 8 })),
-        Record::FeatureLevels(FeatureLevels::at(6)),
+        Record::FeatureLevels(FeatureLevels {
+            levels: without_fast_fingerprints(),
+            ..FeatureLevels::at(6)
+        }),
         Record::FormerMirrorRemoved(mirror(MirrorState::Following).mirrored_name()),
         Record::FormerMirror(mirror(MirrorState::Promoted { leader_epoch: 3, partitions: 8 })),
     ]
+}
+
+fn without_fast_fingerprints() -> metadata::features::Levels {
+    let mut levels = FeatureLevels::at(6).levels;
+    levels.remove(metadata::features::FINGERPRINT_VERSION);
+    levels
 }
 
 fn mirror(state: MirrorState) -> Mirror {

@@ -206,3 +206,27 @@ fn a_delta_misses_no_change_in_a_large_image() {
         assert_delta_yields(&before, &after);
     }
 }
+
+#[test]
+fn the_fingerprint_depends_on_its_feature_level_but_not_on_when_that_was_set() {
+    let [slow, fast] = [5, 6].map(|it| Record::FeatureLevels(metadata::FeatureLevels::at(it)));
+    let mut image = large_image(3);
+    for levels in [&fast, &slow, &fast] {
+        image.apply(levels);
+        image.apply(&Record::TopicRemoved("topic-1".into()));
+        topic_records("topic-1", 1).iter().for_each(|it| image.apply(it));
+        assert_eq!(image.fingerprint, ClusterImage::from_records(&image.records()).fingerprint);
+    }
+    // Swapping the states of two partitions leaves the sum of a weak hash as it is.
+    let with_epochs = |epochs: [i32; 2]| {
+        let mut image = image.clone();
+        for (index, partition_epoch) in (0..).zip(epochs) {
+            image.apply(&Partition { partition_epoch, ..partition("topic-0", index, &[1]) }.into());
+        }
+        image.fingerprint.value()
+    };
+    let sums = BTreeSet::from_iter(
+        (0..60).flat_map(|one| (0..60).map(move |other| [one, other])).map(with_epochs),
+    );
+    assert_eq!(sums.len(), 60 * 60);
+}

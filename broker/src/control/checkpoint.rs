@@ -6,8 +6,10 @@
 //!
 //! The file is a snapshot followed by deltas, one frame each. Deltas are appended after an update
 //! has been applied and are synced later, so no failover waits for them. The file is rewritten once
-//! the deltas outgrow the snapshot.
+//! the deltas outgrow the snapshot. A delta is written as it was received. Only after a gap are the
+//! images compared.
 
+use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
@@ -20,6 +22,7 @@ use metadata::{ClusterImage, Position, Record};
 use tokio::time::{Instant, sleep, timeout_at};
 use util::{atomic_file, locks};
 
+use super::received::{EncodedDelta, ImageId};
 use super::{ImagePublisher, PositionedImage};
 use crate::blocking;
 
@@ -33,10 +36,16 @@ const SYNC_DELAY: Duration = Duration::from_secs(1);
 /// The minimum size of the appended deltas at which the checkpoint file is rewritten as a single
 /// snapshot.
 const DELTA_BYTES_MIN: usize = 64 << 10;
+/// The limits on the received deltas that wait to be written. Beyond them, the oldest are dropped.
+const WAITING_DELTAS_MAX: usize = 256;
+const WAITING_BYTES_MAX: usize = 8 << 20;
 
 /// A shared handle to the broker's metadata checkpoint files, one per log directory.
 #[derive(Clone)]
-pub struct MetadataCheckpoint(Arc<Mutex<Vec<CheckpointWriter>>>);
+pub struct MetadataCheckpoint {
+    writers: Arc<Mutex<Vec<CheckpointWriter>>>,
+    waiting: Arc<Mutex<VecDeque<EncodedDelta>>>,
+}
 
 impl MetadataCheckpoint {
     /// Opens the checkpoint files, and returns the newest image that any of the directories holds.
@@ -53,7 +62,7 @@ impl MetadataCheckpoint {
             found.extend(stored);
         }
         (
-            Self(Arc::new(Mutex::new(journals))),
+            Self { writers: Arc::new(Mutex::new(journals)), waiting: Arc::default() },
             found.into_iter().max_by_key(PositionedImage::position),
         )
     }
@@ -70,8 +79,27 @@ impl MetadataCheckpoint {
 
     /// Stops writing the metadata checkpoint to these log directories. Blocks the calling thread.
     pub fn exclude_directories(&self, directories: &[PathBuf]) {
-        let mut journals = locks::lock(&self.0);
+        let mut journals = locks::lock(&self.writers);
         journals.retain(|it| !directories.contains(&it.directory));
+    }
+
+    /// Keeps a received delta for the next write. Call it before its image is published.
+    pub fn offer(&self, delta: EncodedDelta) {
+        let mut waiting = locks::lock(&self.waiting);
+        waiting.push_back(delta);
+        while waiting.len() > WAITING_DELTAS_MAX
+            || waiting.iter().flat_map(|it| &it.batches).map(|it| it.len()).sum::<usize>()
+                > WAITING_BYTES_MAX
+        {
+            waiting.pop_front();
+        }
+    }
+
+    /// Removes the deltas that lead to the image `newest`.
+    fn take_deltas_up_to(&self, newest: ImageId) -> Vec<EncodedDelta> {
+        let mut waiting = locks::lock(&self.waiting);
+        let count = waiting.iter().rposition(|it| it.to == newest).map_or(0, |at| at + 1);
+        waiting.drain(..count).collect()
     }
 
     /// Writes each metadata image that the broker applies to the checkpoint files.
@@ -102,14 +130,15 @@ impl MetadataCheckpoint {
     async fn apply_to_all_writers(
         &self,
         images: &ImagePublisher,
-        operation: fn(&mut CheckpointWriter, &PositionedImage) -> io::Result<()>,
+        operation: fn(&mut CheckpointWriter, &PositionedImage, &[EncodedDelta]) -> io::Result<()>,
     ) -> bool {
-        let (journals, images) = (self.0.clone(), images.clone());
+        let (this, images) = (self.clone(), images.clone());
         let work = move || {
-            let mut journals = locks::lock(&journals);
+            let mut journals = locks::lock(&this.writers);
             let (is_empty, newest) = (images.has_no_image(), images.load_with_position());
+            let deltas = this.take_deltas_up_to(newest.id());
             for journal in journals.iter_mut().filter(|_| !is_empty) {
-                let result = operation(journal, &newest);
+                let result = operation(journal, &newest, &deltas);
                 journal.record_result(result);
             }
             journals.iter().all(|journal| !journal.failing)
@@ -133,7 +162,7 @@ struct CheckpointWriter {
 }
 
 impl CheckpointWriter {
-    fn write(&mut self, newest: &PositionedImage) -> io::Result<()> {
+    fn write(&mut self, newest: &PositionedImage, deltas: &[EncodedDelta]) -> io::Result<()> {
         if self.written.as_ref().is_some_and(|it| it.position() == newest.position()) {
             return Ok(());
         }
@@ -149,9 +178,9 @@ impl CheckpointWriter {
             fs::rename(self.path(), self.directory.join(PREVIOUS_FILE))?;
         }
         let base = self.written.take().filter(|it| it.epoch.generation == generation);
-        let delta = base.map(|base| encode_entry(newest, base.image.delta(&newest.image)));
-        match delta.filter(|_| self.delta_bytes_left > 0) {
-            Some(delta) => {
+        match base.filter(|_| self.delta_bytes_left > 0) {
+            Some(base) => {
+                let delta = encode_delta(&base, newest, deltas);
                 let mut file = OpenOptions::new().write(true).open(self.path())?;
                 file.seek(SeekFrom::End(0))?;
                 file.write_all(&delta)?;
@@ -163,8 +192,8 @@ impl CheckpointWriter {
         Ok(())
     }
 
-    fn flush(&mut self, newest: &PositionedImage) -> io::Result<()> {
-        self.write(newest)?;
+    fn flush(&mut self, newest: &PositionedImage, deltas: &[EncodedDelta]) -> io::Result<()> {
+        self.write(newest, deltas)?;
         File::open(self.path())?.sync_data()
     }
 
@@ -188,6 +217,21 @@ impl CheckpointWriter {
     fn path(&self) -> PathBuf {
         self.directory.join(FILE)
     }
+}
+
+/// `deltas` end with `newest`. They are used if they also begin with `base`, and have no gap.
+fn encode_delta(
+    base: &PositionedImage,
+    newest: &PositionedImage,
+    deltas: &[EncodedDelta],
+) -> Vec<u8> {
+    let reached = deltas.iter().try_fold(base.id(), |at, it| (it.from == at).then_some(it.to));
+    if reached != Some(newest.id()) {
+        return encode_entry(newest, base.image.delta(&newest.image));
+    }
+    let batches = Vec::from_iter(deltas.iter().flat_map(|it| &it.batches).map(|it| &it[..]));
+    let position = Position { epoch: newest.epoch, offset: newest.offset };
+    checkpoint::encode_entry_of_batches(position, &newest.image, &batches)
 }
 
 fn encode_entry(published: &PositionedImage, records: Vec<Record>) -> Vec<u8> {
@@ -239,9 +283,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut journal =
             CheckpointWriter { directory: directory.path().into(), ..CheckpointWriter::default() };
-        journal.write(&image_at(1, 50)).unwrap();
+        journal.write(&image_at(1, 50), &[]).unwrap();
         let snapshot = fs::read(journal.path()).unwrap();
-        journal.write(&image_at(1, 51)).unwrap();
+        journal.write(&image_at(1, 51), &[]).unwrap();
         let bytes = fs::read(journal.path()).unwrap();
         assert!(bytes.starts_with(&snapshot) && bytes.len() < snapshot.len() + 100);
         assert_eq!(read(&journal.path()).unwrap().image, image_at(1, 51).image);
@@ -252,16 +296,35 @@ mod tests {
     }
 
     #[test]
+    fn received_deltas_are_written_as_they_are_unless_one_is_missing() {
+        let [first, second, third] = [1, 2, 3].map(|offset| image_at(1, offset));
+        // Each repeats its record, which a comparison of the images would not.
+        let delta = |from: &PositionedImage, to: &PositionedImage| {
+            let batch = metadata::codec::encode_records(&from.image.delta(&to.image));
+            EncodedDelta { from: from.id(), to: to.id(), batches: vec![batch.into(); 2] }
+        };
+        let deltas = [delta(&first, &second), delta(&second, &third)];
+        for (received, count) in [(&deltas[..], 4), (&deltas[1..], 2), (&[], 2)] {
+            let appended = encode_delta(&first, &third, received);
+            assert_eq!(frame::decode::<Entry>(&appended).unwrap().0.3.len(), count);
+            let mut newest = None;
+            replay(&[encode_entry(&first, first.image.records()), appended].concat(), &mut newest)
+                .unwrap();
+            assert_eq!(newest.unwrap().id(), third.id());
+        }
+    }
+
+    #[test]
     fn the_file_is_bounded_and_a_recovery_keeps_the_previous_one() {
         let directory = tempfile::tempdir().unwrap();
         let mut journal =
             CheckpointWriter { directory: directory.path().into(), ..CheckpointWriter::default() };
         let images = [image_at(1, 100), image_at(1, 0)];
         for (offset, image) in (1..=200).zip(images.iter().cycle()) {
-            journal.write(&PositionedImage { offset, ..image.clone() }).unwrap();
+            journal.write(&PositionedImage { offset, ..image.clone() }, &[]).unwrap();
             assert!(fs::read(journal.path()).unwrap().len() < DELTA_BYTES_MIN + 10_000);
         }
-        journal.write(&image_at(3, 2)).unwrap();
+        journal.write(&image_at(3, 2), &[]).unwrap();
         assert_eq!(read(&directory.path().join(PREVIOUS_FILE)).unwrap().offset, 200);
         let directories = [directory.path().join("missing"), directory.path().into()];
         assert_eq!(MetadataCheckpoint::open(&directories).1.unwrap().image, image_at(3, 2).image);

@@ -26,6 +26,10 @@ impl PositionedImage {
     pub fn position(&self) -> (ControllerEpoch, Offset) {
         (self.epoch, self.offset)
     }
+
+    pub fn id(&self) -> super::received::ImageId {
+        (self.position(), self.image.fingerprint.value())
+    }
 }
 
 /// The shared handle through which applied images are published to the rest of the broker.

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use metadata::codec::{self, DecodeError};
 use metadata::identity::{self, SeenMetadata, StoreConflict, StoreState};
 use metadata::{ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, Record};
@@ -26,7 +27,20 @@ pub struct MetadataUpdate {
     /// not stored in the image. The broker uses them, in addition to the stored ones, to decide
     /// which logs it may delete.
     pub deletion_proofs: Vec<DeletionProof>,
+    /// `None` for a full snapshot.
+    pub encoded: Option<EncodedDelta>,
 }
+
+/// The records of a delta as they were received, and the images before and after them.
+#[derive(Debug)]
+pub struct EncodedDelta {
+    pub from: ImageId,
+    pub to: ImageId,
+    pub batches: Vec<Bytes>,
+}
+
+/// An image's position and fingerprint.
+pub type ImageId = ((ControllerEpoch, Offset), u64);
 
 /// An error that ends the metadata stream.
 #[derive(Debug, thiserror::Error)]
@@ -77,6 +91,7 @@ enum FingerprintCheck {
 struct PartialUpdate {
     full: bool,
     records: Vec<Record>,
+    batches: Vec<Bytes>,
 }
 
 impl ReceivedMetadata {
@@ -136,10 +151,11 @@ impl ReceivedMetadata {
     ) -> Result<Option<MetadataUpdate>, StreamError> {
         self.chunks.full |= batch.full;
         self.chunks.records.extend(codec::decode_records(&batch.records)?);
+        self.chunks.batches.extend((!self.chunks.full).then_some(batch.records));
         if !batch.last {
             return Ok(None);
         }
-        let PartialUpdate { full, records } = std::mem::take(&mut self.chunks);
+        let PartialUpdate { full, records, batches } = std::mem::take(&mut self.chunks);
         let incremental = std::mem::take(&mut self.is_streaming) && !full;
         let deletion_proofs = decode_deletion_proofs(&batch.deletion_proofs)?;
         let (epoch, offset) = (epoch::from_wire(batch.epoch), batch.offset);
@@ -174,6 +190,7 @@ impl ReceivedMetadata {
         }
         (self.stored, self.unchecked) = (None, None);
         let records = if full { known.delta(&image) } else { records };
+        let from = self.newest.id();
         self.newest = PositionedImage { image: Arc::new(image), epoch, offset };
         self.is_streaming = true;
         Ok(Some(MetadataUpdate {
@@ -181,6 +198,7 @@ impl ReceivedMetadata {
             records,
             incremental,
             deletion_proofs,
+            encoded: (!full).then(|| EncodedDelta { from, to: self.newest.id(), batches }),
         }))
     }
 

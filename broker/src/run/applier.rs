@@ -11,7 +11,7 @@ use super::config_warnings::ConfigWarnings;
 use super::usage::FencingObserver;
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
-use crate::control::MetadataUpdate;
+use crate::control::{MetadataCheckpoint, MetadataUpdate};
 use crate::logs::DeletionEvidence;
 use crate::replica::{RetiredLogCleaner, dynamic_settings, monitor_halted_followers};
 use crate::sizing;
@@ -19,6 +19,7 @@ use crate::sizing;
 pub(super) struct MetadataApplier {
     pub(super) broker: Arc<Broker>,
     pub(super) fencing: Arc<FencingObserver>,
+    pub(super) checkpoint: MetadataCheckpoint,
 }
 
 impl MetadataApplier {
@@ -71,7 +72,7 @@ impl MetadataApplier {
 
     async fn apply(
         &self,
-        MetadataUpdate { published, records, incremental, deletion_proofs }: MetadataUpdate,
+        MetadataUpdate { published, records, incremental, deletion_proofs, encoded }: MetadataUpdate,
     ) {
         let broker = &self.broker;
         let known = broker.image();
@@ -99,6 +100,7 @@ impl MetadataApplier {
                 broker.deleted_topics.insert(name.clone(), monotonic_ms());
             }
         }
+        encoded.into_iter().for_each(|delta| self.checkpoint.offer(delta));
         broker.membership.images.publish(published);
         applied.into_iter().for_each(recorder::record);
         broker.replicas.on_image_published(&broker.image(), states);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// A commit that takes this long is an outage of the metadata store.
+/// A commit that takes this long, together with the one that it waited for, is an outage of the metadata store.
 pub const SLOW_COMMIT_US: u64 = 250_000;
 
 /// The epoch of an active controller.
@@ -294,6 +294,9 @@ pub enum Event {
         records: usize,
         decide_us: u64,
         commit_us: u64,
+        /// How long the previous commit took, if this one waited for it and it was not slow itself.
+        #[serde(default)]
+        queued_us: u64,
         changes_brokers: bool,
     },
     BrokerFenced {
@@ -426,8 +429,8 @@ impl Event {
             Self::VoteRequested { pre_vote: true, .. } | Self::Voted { pre_vote: true, .. } => {
                 EventCategory::Routine
             }
-            Self::Committed { causes, changes_brokers: false, commit_us, .. }
-                if *commit_us < SLOW_COMMIT_US
+            Self::Committed { causes, changes_brokers: false, commit_us, queued_us, .. }
+                if commit_us.saturating_add(*queued_us) < SLOW_COMMIT_US
                     && causes.iter().all(|it| *it == CommitCause::Other) =>
             {
                 EventCategory::Routine
@@ -440,8 +443,9 @@ impl Event {
     /// Whether the event is rare only as long as the machine and the store are fast.
     pub(crate) fn is_stall(&self) -> bool {
         match self {
-            Self::Committed { causes, changes_brokers: false, commit_us, .. } => {
-                SLOW_COMMIT_US <= *commit_us && causes.iter().all(|it| *it == CommitCause::Other)
+            Self::Committed { causes, changes_brokers: false, commit_us, queued_us, .. } => {
+                SLOW_COMMIT_US <= commit_us.saturating_add(*queued_us)
+                    && causes.iter().all(|it| *it == CommitCause::Other)
             }
             _ => matches!(self, Self::WasPaused { .. }),
         }

@@ -36,9 +36,9 @@ use log::EventLog;
 use store_log::Source;
 
 /// How often the journal's thread wakes up to notice that the process was paused.
-const TICK: Duration = Duration::from_millis(100);
+const TICK: Duration = Duration::from_millis(200);
 /// A tick that is late by this much shows a pause.
-const LATE_MIN: Duration = Duration::from_millis(150);
+const LATE_MIN: Duration = Duration::from_millis(100);
 
 static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
 static LOG: LazyLock<Mutex<EventLog>> = LazyLock::new(|| Mutex::new(EventLog::new(unix_us())));

@@ -87,6 +87,7 @@ mod tests {
             records: 1,
             decide_us: 0,
             commit_us: 60_000_000,
+            queued_us: 0,
             changes_brokers: true,
         });
         let events =

@@ -11,3 +11,11 @@ pub fn unix_time() -> Duration {
 pub fn now_ms() -> i64 {
     unix_time().as_millis().try_into().unwrap_or(i64::MAX)
 }
+
+/// The time until the wall clock next shows a multiple of `period`. Periodic checks that sleep for
+/// this long share their wake-ups.
+pub fn until_tick(period: Duration) -> Duration {
+    period.saturating_sub(Duration::from_nanos_u128(
+        unix_time().as_nanos() % period.as_nanos().max(1),
+    ))
+}

@@ -2,7 +2,6 @@
 //! commits. No I/O.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
@@ -11,7 +10,7 @@ use metadata::control::{check_command_level, restrict_outcome_to_level};
 use metadata::features::{LATEST, Level};
 use metadata::{
     BATCH_BYTES_MAX, ClusterImage, Command, CommandResult, ControlError, ControllerEpoch, Offset,
-    Record,
+    PreparedCommit, Record,
 };
 
 use crate::changes::{CommandAudit, audit_lines};
@@ -137,19 +136,12 @@ impl CommandRequest {
     }
 }
 
-/// The records of one store commit, and the resulting image.
-#[derive(Debug)]
-pub struct PendingCommit {
-    pub records: Vec<Record>,
-    pub image: Arc<ClusterImage>,
-}
-
 /// The metadata records that a group of commands produced, and the requests that they complete. All
 /// records are committed before the controller processes more commands.
 #[derive(Debug)]
 pub struct DecidedBatch {
     /// The batch's first commit, or `None` if its commands changed nothing.
-    pub commit: Option<PendingCommit>,
+    pub commit: Option<PreparedCommit>,
     /// The records that did not fit into `commit`. They are written in later commits.
     pub rest: RemainingRecords,
     /// Requests that are complete with this batch.
@@ -187,7 +179,9 @@ impl DecidedBatch {
                 }
                 let (before, outcome) =
                     decide_within_feature_level(&next, command, request.sender, &mut decide);
-                let mut outcome = outcome.and_then(reject_oversized_records);
+                let mut sizes = Vec::new();
+                let mut outcome =
+                    outcome.and_then(|it| measure_and_reject_oversized(it, &mut sizes));
                 let audit =
                     request.requester.is_some().then(|| CommandAudit::of(command, &outcome));
                 let mut wanted = match &mut outcome {
@@ -196,14 +190,15 @@ impl DecidedBatch {
                     Ok(records) => std::mem::take(records),
                     Err(_) => Vec::new(),
                 };
+                sizes.splice(..0, before.iter().map(codec::encoded_len));
                 wanted.splice(..0, before);
-                bytes += wanted.iter().map(codec::encoded_len).sum::<usize>();
+                bytes += sizes.iter().sum::<usize>();
                 if bytes <= BATCH_BYTES_MAX {
                     records.extend(
                         wanted.into_iter().filter(|record| apply_if_changed(&mut next, record)),
                     );
                 } else if records.is_empty() {
-                    rest = RemainingRecords(wanted.into_iter());
+                    rest = RemainingRecords(wanted.into_iter().zip(sizes).collect());
                 } else {
                     queue.push_front(request);
                     break 'full;
@@ -216,7 +211,7 @@ impl DecidedBatch {
         }
         let commit = match records.is_empty() {
             true => rest.take_next_commit(&next),
-            false => Some(PendingCommit { records, image: Arc::new(next) }),
+            false => Some(PreparedCommit::new(image, records, next)),
         };
         Self { commit, rest, finished }
     }
@@ -241,28 +236,33 @@ fn decide_within_feature_level(
 }
 
 /// The uncommitted records of a single command that exceeds the store's batch limit. The metadata
-/// is valid after any prefix of them, so they can be committed in parts.
+/// is valid after any prefix of them, so they can be committed in parts. Each has its encoded size.
 #[derive(Debug, Default)]
-pub struct RemainingRecords(std::vec::IntoIter<Record>);
+pub struct RemainingRecords(VecDeque<(Record, usize)>);
 
 impl RemainingRecords {
     fn is_empty(&self) -> bool {
-        self.0.as_slice().is_empty()
+        self.0.is_empty()
     }
 
-    /// Takes about `PART_BYTES` of the remaining records for the next commit. `image` is the
+    /// Takes about `PART_BYTES` of the remaining records for the next commit. `before` is the
     /// metadata after all earlier commits.
-    pub fn take_next_commit(&mut self, image: &ClusterImage) -> Option<PendingCommit> {
-        let mut image = image.clone();
+    pub fn take_next_commit(&mut self, before: &ClusterImage) -> Option<PreparedCommit> {
+        let mut image = before.clone();
         let (mut records, mut bytes) = (Vec::new(), 0);
-        while let Some(record) = self.0.as_slice().first() {
-            bytes += codec::encoded_len(record);
+        while let Some((_, size)) = self.0.front() {
+            bytes += size;
             if bytes > PART_BYTES && !records.is_empty() {
                 break;
             }
-            records.extend(self.0.next().filter(|record| apply_if_changed(&mut image, record)));
+            records.extend(
+                self.0
+                    .pop_front()
+                    .map(|it| it.0)
+                    .filter(|record| apply_if_changed(&mut image, record)),
+            );
         }
-        (!records.is_empty()).then(|| PendingCommit { records, image: Arc::new(image) })
+        (!records.is_empty()).then(|| PreparedCommit::new(before, records, image))
     }
 }
 
@@ -305,10 +305,12 @@ pub fn requeue_rejected_batch(
 }
 
 /// Fails if a single record exceeds the metadata store's batch size limit. A record cannot be
-/// split, so it could never be committed.
-fn reject_oversized_records(records: Vec<Record>) -> CommandResult {
-    let largest = records.iter().map(codec::encoded_len).max().unwrap_or(0);
+/// split, so it could never be committed. Otherwise `sizes` gets the encoded size of each.
+fn measure_and_reject_oversized(records: Vec<Record>, sizes: &mut Vec<usize>) -> CommandResult {
+    sizes.extend(records.iter().map(codec::encoded_len));
+    let largest = sizes.iter().copied().max().unwrap_or(0);
     if largest + BATCH_OVERHEAD_BYTES > BATCH_BYTES_MAX {
+        sizes.clear();
         return Err(ControlError::InvalidRequest(format!(
             "a metadata record of {largest} bytes exceeds the limit of {BATCH_BYTES_MAX} bytes"
         )));

@@ -29,7 +29,7 @@ impl ControllerConditions {
     /// Checks the conditions periodically, so that they are logged even if no tool asks.
     pub(crate) async fn check_periodically(self: Arc<Self>) {
         loop {
-            sleep(ConditionMonitor::INTERVAL).await;
+            sleep(util::clock::until_tick(ConditionMonitor::INTERVAL)).await;
             self.check();
         }
     }

@@ -16,10 +16,10 @@ use metadata::features::DATA_SAFETY;
 use metadata::identity::StoreConflict;
 use metadata::{
     Broker, BrokerId, ClusterImage, Command, CommitError, Leadership, Lineage, ModeRecord, Offset,
-    Record, TermStart,
+    PreparedCommit, Record, TermStart,
 };
 use net::probe;
-use recorder::{BrokerFailure, CommitCause, MetadataPosition};
+use recorder::{BrokerFailure, CommitCause, MetadataPosition, SLOW_COMMIT_US};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
@@ -27,9 +27,7 @@ use tracing::{debug, info};
 use util::clock::now_ms;
 
 use crate::availability::AvailabilityRecorder;
-use crate::batch::{
-    BATCH_COMMANDS_MAX, CommandRequest, DecidedBatch, PendingCommit, RemainingRecords,
-};
+use crate::batch::{BATCH_COMMANDS_MAX, CommandRequest, DecidedBatch, RemainingRecords};
 use crate::driver::{ActiveControllerDriver, ClusterIdMismatch, LeaderBalanceOptions};
 use crate::healing::HealingDriver;
 use crate::switch::freeze::MetadataWriteFreeze;
@@ -104,12 +102,10 @@ impl From<CommitError> for StepDownReason {
 /// The result of one metadata store commit. A large batch needs several.
 struct CommitResult {
     result: Result<Offset, CommitError>,
-    records: Vec<Record>,
-    /// The metadata image after applying `records`.
-    image: Arc<ClusterImage>,
+    commit: Arc<PreparedCommit>,
     /// The next commit of a batch that is too large for a single commit, or `None` if this was the
     /// last. The field `rest` holds the batch's remaining records.
-    next: Option<PendingCommit>,
+    next: Option<PreparedCommit>,
     rest: RemainingRecords,
 }
 
@@ -124,6 +120,8 @@ struct InFlightBatch {
     causes: Vec<CommitCause>,
     deciding: Duration,
     decided_at: Instant,
+    /// How long the previous batch took to commit, if this one waited for it.
+    queued: Duration,
 }
 
 /// The state of the active controller during one epoch.
@@ -137,6 +135,8 @@ pub(crate) struct ActiveControllerTerm<'a> {
     received: Vec<CommandRequest>,
     queue: VecDeque<CommandRequest>,
     in_flight: Option<InFlightBatch>,
+    /// How long the last batch took to commit, if requests were waiting when it ended.
+    queued: Duration,
     /// The number of upcoming commands to commit individually instead of in a batch. This isolates
     /// the command that made the metadata store reject a batch.
     unbatched_commands: usize,
@@ -204,6 +204,7 @@ impl<'a> ActiveControllerTerm<'a> {
             received: Vec::with_capacity(BATCH_COMMANDS_MAX),
             queue,
             in_flight: None,
+            queued: Duration::ZERO,
             unbatched_commands: 0,
             to_fence: BTreeMap::new(),
             probes: JoinSet::new(),
@@ -377,6 +378,7 @@ impl<'a> ActiveControllerTerm<'a> {
                 causes,
                 deciding: decided_at - started,
                 decided_at,
+                queued: std::mem::take(&mut self.queued),
             });
             return;
         }
@@ -385,14 +387,16 @@ impl<'a> ActiveControllerTerm<'a> {
     /// Commits one part of a batch, and builds the next part concurrently.
     fn commit_and_prepare_next(
         &self,
-        PendingCommit { records, image }: PendingCommit,
+        commit: PreparedCommit,
         mut rest: RemainingRecords,
     ) -> BoxFuture<'static, CommitResult> {
         let (store, epoch) = (self.driver.store.clone(), self.committed.epoch);
         async move {
-            let make_next = async { rest.take_next_commit(&image) };
-            let (result, next) = future::join(store.commit(epoch, &records), make_next).await;
-            CommitResult { result, records, image, next, rest }
+            let commit = Arc::new(commit);
+            let make_next = async { rest.take_next_commit(&commit.image) };
+            let (result, next) =
+                future::join(store.commit_prepared(epoch, &commit), make_next).await;
+            CommitResult { result, commit, next, rest }
         }
         .boxed()
     }
@@ -418,7 +422,8 @@ impl<'a> ActiveControllerTerm<'a> {
     }
 
     fn on_committed(&mut self, committed: CommitResult) -> Result<(), StepDownReason> {
-        let CommitResult { result, records, image, next, rest } = committed;
+        let CommitResult { result, commit, next, rest } = committed;
+        let PreparedCommit { records, image, .. } = &*commit;
         let offset = match result {
             Err(CommitError::Refused(reason)) => return self.handle_rejected_batch(reason),
             result => result?,
@@ -431,12 +436,15 @@ impl<'a> ActiveControllerTerm<'a> {
             records: records.len(),
             decide_us: batch.deciding.as_micros() as u64,
             commit_us: batch.decided_at.elapsed().as_micros() as u64,
+            queued_us: Some(batch.queued.as_micros() as u64)
+                .filter(|it| *it < SLOW_COMMIT_US)
+                .unwrap_or(0),
             changes_brokers: next.is_none() && !batch.before.brokers.ptr_eq(&image.brokers),
         });
         let after = std::mem::replace(&mut self.committed.offset, offset);
-        self.committed.image = image;
-        self.healing.on_committed(&records);
-        let change = CommittedDelta { after, records };
+        self.committed.image = image.clone();
+        self.healing.on_committed(records);
+        let change = CommittedDelta { after, commit };
         self.driver.publication.publish(self.committed.clone(), Some(change));
         match next {
             None => self.complete_batch(batch),
@@ -454,6 +462,7 @@ impl<'a> ActiveControllerTerm<'a> {
         let InFlightBatch { before, finished, records, deciding, decided_at, .. } = batch;
         let (committing, offset) = (decided_at.elapsed(), self.committed.offset);
         self.respond(finished);
+        self.queued = if self.driver.requests.is_empty() { Duration::ZERO } else { committing };
         if before.janus_version() < self.committed.image.janus_version() {
             // The feature level was raised, so the metadata may now support the record that stores
             // this controller's term. Queue a command, so that another batch runs and writes that

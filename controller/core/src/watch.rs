@@ -15,8 +15,8 @@ use imbl::OrdMap;
 use metadata::deletion_proof::DELETION_PROOFS_MAX;
 use metadata::features::DATA_SAFETY;
 use metadata::{
-    BrokerId, ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, Record, codec,
-    deletion_proof,
+    BrokerId, ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, PreparedCommit,
+    Record, codec, deletion_proof,
 };
 use mutants::Mutant;
 use tokio::sync::watch;
@@ -54,7 +54,7 @@ impl CommittedImage {
 #[derive(Debug)]
 pub struct CommittedDelta {
     pub after: Offset,
-    pub records: Vec<Record>,
+    pub commit: Arc<PreparedCommit>,
 }
 
 /// The newest image, with its lazily computed encodings. Most brokers need the same encoding, so it
@@ -90,7 +90,7 @@ impl PublishedImage {
     ) -> OrdMap<(Offset, u64), DeletionProof> {
         let mut deletion_proofs = self.deletion_proofs.clone();
         if self.image.janus_version() < DATA_SAFETY {
-            for new in deletion_proof::proofs_for_records(&self.image, &change.records) {
+            for new in deletion_proof::proofs_for_records(&self.image, &change.commit.records) {
                 deletion_proofs.insert((next.offset, new.sequence), new);
                 if deletion_proofs.len() > DELETION_PROOFS_MAX {
                     deletion_proofs = deletion_proofs.without_min().1;
@@ -116,7 +116,7 @@ impl PublishedImage {
     fn encode_delta_since(&self, before: &CommittedImage) -> Arc<[Bytes]> {
         let is_next = |it: &&CommittedDelta| before.image_id() == (self.epoch.generation, it.after);
         let encode = || match self.change.as_ref().filter(is_next) {
-            Some(change) => encode_chunks(&change.records),
+            Some(change) => Arc::from([change.commit.encoded.clone()]),
             None => encode_chunks(&before.image.delta(&self.image)),
         };
         let (state, cached) = self.cached_delta.get_or_init(|| (before.image_id(), encode()));

@@ -4,15 +4,20 @@
 //!
 //! The image never changes on the raft thread, which must keep sending heartbeats. The size of a
 //! batch does not tell how long it takes: a few bytes delete a topic with all its partitions.
+//!
+//! The active controller has applied its own batch before it commits it. Its state machine adopts
+//! that image, so the two also share their memory.
 
 use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use futures::{Stream, TryStreamExt};
 use metadata::codec::decode_records;
-use metadata::{ClusterImage, CommitError, ControllerEpoch, ModeRecord, Offset, Record, switch};
+use metadata::{
+    ClusterImage, CommitError, ControllerEpoch, ModeRecord, Offset, PreparedCommit, Record, switch,
+};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
 use tokio::sync::watch;
@@ -53,6 +58,7 @@ impl State {
     pub(crate) fn apply_entry(
         &mut self,
         Entry { log_id, payload }: Entry,
+        prepared: Option<&PreparedCommit>,
     ) -> io::Result<ApplyResult> {
         let outcome = match payload {
             EntryPayload::Blank => ApplyResult::Done,
@@ -61,7 +67,20 @@ impl State {
                 ApplyResult::Done
             }
             EntryPayload::Normal(batch) => {
-                self.apply_batch_unless_fenced(log_id, batch.epoch, &records_of(log_id, &batch)?)
+                match prepared.filter(|it| it.is_result_of(&self.image, &batch.records)) {
+                    Some(it) => self.apply_batch_unless_fenced(
+                        log_id,
+                        batch.epoch,
+                        &it.records,
+                        Some(&it.image),
+                    ),
+                    None => self.apply_batch_unless_fenced(
+                        log_id,
+                        batch.epoch,
+                        &records_of(log_id, &batch)?,
+                        None,
+                    ),
+                }
             }
         };
         self.applied = Some(log_id);
@@ -78,6 +97,7 @@ impl State {
         log_id: LogId,
         epoch: ControllerEpoch,
         records: &[Record],
+        result: Option<&ClusterImage>,
     ) -> ApplyResult {
         let newest = self.epoch.max(ControllerEpoch {
             generation: self.epoch.generation,
@@ -94,7 +114,10 @@ impl State {
         crate::recording::keep_events_if_notable(records);
         self.epoch = epoch;
         self.offset = log_id.index;
-        records.iter().for_each(|record| self.image.apply(record));
+        match result {
+            Some(image) => self.image = image.clone(),
+            None => records.iter().for_each(|record| self.image.apply(record)),
+        }
         ApplyResult::Done
     }
 }
@@ -108,11 +131,17 @@ pub(crate) struct SharedState {
     recent: Arc<Mutex<VecDeque<(Offset, ClusterImage)>>>,
     /// The latest `ModeRecord`, which says which ZooKeeper ensemble or raft quorum is in use.
     mode: watch::Sender<Option<Arc<ModeRecord>>>,
+    /// The commit that this controller is waiting for.
+    prepared: Arc<Mutex<Weak<PreparedCommit>>>,
 }
 
 impl SharedState {
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         locks::strict::lock(&self.state)
+    }
+
+    pub(crate) fn expect(&self, prepared: &Arc<PreparedCommit>) {
+        *locks::strict::lock(&self.prepared) = Arc::downgrade(prepared);
     }
 
     pub(crate) fn subscribe_to_mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
@@ -144,7 +173,8 @@ impl SharedState {
     fn apply(&self, entry: Entry) -> io::Result<ApplyResult> {
         let is_batch = matches!(entry.payload, EntryPayload::Normal(_));
         let mut next = self.lock().clone();
-        let outcome = next.apply_entry(entry)?;
+        let prepared = locks::strict::lock(&self.prepared).upgrade();
+        let outcome = next.apply_entry(entry, prepared.as_deref())?;
         if is_batch && outcome == ApplyResult::Done {
             self.cache_recent_image(next.offset, next.image.clone());
         }
@@ -320,6 +350,7 @@ mod tests {
             log_id(term, 1),
             epoch,
             &[Record::Cluster(Cluster { id: id.into() })],
+            None,
         )
     }
 
@@ -362,6 +393,27 @@ mod tests {
     }
 
     #[test]
+    fn a_prepared_image_is_adopted_only_for_its_own_batch_and_base() {
+        let cluster = |id: &str| vec![Record::Cluster(Cluster { id: id.into() })];
+        let (empty, other) =
+            (ClusterImage::default(), ClusterImage::from_records(&cluster("other")));
+        let marked = ClusterImage::from_records(&cluster("adopted"));
+        let prepared = PreparedCommit::new(&empty, cluster("sent"), marked);
+        for (image, sent, expected) in
+            [(&empty, "sent", "adopted"), (&empty, "else", "else"), (&other, "sent", "sent")]
+        {
+            let records = metadata::codec::encode_records(&cluster(sent)).into();
+            let payload = EntryPayload::Normal(Batch {
+                epoch: ControllerEpoch { generation: 1, term: 3 },
+                records,
+            });
+            let mut state = State { image: image.clone(), ..State::default() };
+            state.apply_entry(Entry { log_id: log_id(3, 1), payload }, Some(&prepared)).unwrap();
+            assert_eq!(state.image.cluster_id.as_deref(), Some(expected));
+        }
+    }
+
+    #[test]
     fn an_image_keeps_its_offset_until_a_batch_changes_it() {
         let mut state = State::default();
         apply(&mut state, 3, (1, 3), "first");
@@ -370,6 +422,7 @@ mod tests {
             log_id(4, 2),
             ControllerEpoch { generation: 1, term: 3 },
             &[],
+            None,
         );
         assert_eq!(state.offset, 1);
     }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use grpc::auth::{AuthGuard, Credentials, Role};
 use grpc::raft_server::RaftServer;
@@ -13,7 +14,7 @@ use metadata::codec::encode_records;
 use metadata::identity::StoreConflict;
 use metadata::{
     BATCH_BYTES_MAX, ClusterImage, CommitError, ControllerEpoch, Leadership, MetadataStore,
-    ModeRecord, Offset, Position, Record, Uuid,
+    ModeRecord, Offset, Position, PreparedCommit, Record, Uuid,
 };
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::ClientWriteError;
@@ -258,7 +259,7 @@ impl RaftStore {
             if entries.is_empty() {
                 return Ok((Position { epoch: state.epoch, offset: state.offset }, state.image));
             }
-            entries.into_iter().try_for_each(|entry| state.apply_entry(entry).map(drop))?;
+            entries.into_iter().try_for_each(|entry| state.apply_entry(entry, None).map(drop))?;
         }
     }
 
@@ -295,6 +296,46 @@ impl RaftStore {
         match tokio::time::timeout(CLOSE_TIMEOUT, closing).await {
             Ok(closed) => closed.expect("closing does not panic"),
             Err(_) => tracing::warn!("Timed out closing the raft log: the disk is not responding"),
+        }
+    }
+
+    async fn commit_encoded(
+        &self,
+        epoch: ControllerEpoch,
+        records: Bytes,
+    ) -> Result<Offset, CommitError> {
+        let current = self.leadership.borrow().epoch;
+        if epoch < current || epoch.generation != self.config.generation {
+            return Err(CommitError::Fenced { ours: epoch, current });
+        }
+        let unknown = |reason: &dyn Display| CommitError::Unavailable(reason.to_string());
+        if records.len() > BATCH_BYTES_MAX {
+            // Keep an oversized batch out of the log: every peer would reject it on every retry.
+            let reason = format!("a batch of {} bytes cannot be sent", records.len());
+            return Err(CommitError::Refused(reason));
+        }
+        let batch = Batch { epoch, records };
+        let (responder, outcome) = ProgressResponder::complete_only();
+        // Make the write conditional on the term, so that openraft appends the batch only if this
+        // controller still leads in that term.
+        let term = LeaderId::<u64, _>::new(epoch.term, self.config.key()).to_committed();
+        let write = self.raft.write(batch).with_leader(term).responder(responder);
+        write.await.map_err(|error| unknown(&error))?;
+        let timeout = self.links.timing.commit_timeout();
+        let outcome = tokio::select! {
+            outcome = outcome => outcome.map_err(|_| unknown(&"raft stopped"))?,
+            () = self.wait_until_deposed(epoch) => return Err(unknown(&"leadership was lost")),
+            () = tokio::time::sleep(timeout) => {
+                return Err(unknown(&format!("no majority responded within {timeout:?}")));
+            }
+        };
+        match outcome {
+            Ok(written) => match written.data {
+                ApplyResult::Done => Ok(written.log_id.index),
+                ApplyResult::Fenced(current) => Err(CommitError::Fenced { ours: epoch, current }),
+            },
+            Err(error @ ClientWriteError::LogEntryDiscarded(_)) => Err(unknown(&error)),
+            Err(error) => Err(self.await_rejection_error(epoch, error).await),
         }
     }
 
@@ -389,40 +430,16 @@ impl MetadataStore for RaftStore {
         epoch: ControllerEpoch,
         records: &[Record],
     ) -> Result<Offset, CommitError> {
-        let current = self.leadership.borrow().epoch;
-        if epoch < current || epoch.generation != self.config.generation {
-            return Err(CommitError::Fenced { ours: epoch, current });
-        }
-        let unknown = |reason: &dyn Display| CommitError::Unavailable(reason.to_string());
-        let records = encode_records(records);
-        if records.len() > BATCH_BYTES_MAX {
-            // Keep an oversized batch out of the log: every peer would reject it on every retry.
-            let reason = format!("a batch of {} bytes cannot be sent", records.len());
-            return Err(CommitError::Refused(reason));
-        }
-        let batch = Batch { epoch, records: records.into() };
-        let (responder, outcome) = ProgressResponder::complete_only();
-        // Make the write conditional on the term, so that openraft appends the batch only if this
-        // controller still leads in that term.
-        let term = LeaderId::<u64, _>::new(epoch.term, self.config.key()).to_committed();
-        let write = self.raft.write(batch).with_leader(term).responder(responder);
-        write.await.map_err(|error| unknown(&error))?;
-        let timeout = self.links.timing.commit_timeout();
-        let outcome = tokio::select! {
-            outcome = outcome => outcome.map_err(|_| unknown(&"raft stopped"))?,
-            () = self.wait_until_deposed(epoch) => return Err(unknown(&"leadership was lost")),
-            () = tokio::time::sleep(timeout) => {
-                return Err(unknown(&format!("no majority responded within {timeout:?}")));
-            }
-        };
-        match outcome {
-            Ok(written) => match written.data {
-                ApplyResult::Done => Ok(written.log_id.index),
-                ApplyResult::Fenced(current) => Err(CommitError::Fenced { ours: epoch, current }),
-            },
-            Err(error @ ClientWriteError::LogEntryDiscarded(_)) => Err(unknown(&error)),
-            Err(error) => Err(self.await_rejection_error(epoch, error).await),
-        }
+        self.commit_encoded(epoch, encode_records(records).into()).await
+    }
+
+    async fn commit_prepared(
+        &self,
+        epoch: ControllerEpoch,
+        prepared: &Arc<PreparedCommit>,
+    ) -> Result<Offset, CommitError> {
+        self.state.expect(prepared);
+        self.commit_encoded(epoch, prepared.encoded.clone()).await
     }
 }
 

@@ -205,18 +205,7 @@ pub(super) fn begin_controlled_shutdown(
             && it.isr.iter().any(|other| *other != id && state.image.is_active(*other))
     };
     let rules = ElectionRules::new(state).with_leaving_broker(id);
-    records.extend(
-        state
-            .image
-            .partitions_on(id)
-            .filter(others)
-            .filter_map(|it| {
-                edit_partition_and_elect(it, rules, |after| {
-                    after.isr.retain(|member| *member != id)
-                })
-            })
-            .map(Record::from),
-    );
+    records.extend(remove_from_isrs_of(state.image.partitions_on(id).filter(others), id, rules));
     Ok(records)
 }
 
@@ -227,15 +216,30 @@ fn remove_from_isrs_and_elect(
     id: BrokerId,
     rules: ElectionRules<'_>,
 ) -> Vec<Record> {
-    state
-        .image
-        .partitions_on(id)
-        .filter(|it| it.isr.contains(&id) || it.elr.contains(&id))
-        .filter_map(|it| {
-            edit_partition_and_elect(it, rules, |after| after.isr.retain(|member| *member != id))
-        })
-        .map(Record::from)
-        .collect()
+    let partitions = state.image.partitions_on(id);
+    remove_from_isrs_of(
+        partitions.filter(|it| it.isr.contains(&id) || it.elr.contains(&id)),
+        id,
+        rules,
+    )
+}
+
+/// The changes of leaders come first, because a long list is committed and published in parts.
+fn remove_from_isrs_of<'a>(
+    partitions: impl Iterator<Item = &'a Arc<Partition>>,
+    id: BrokerId,
+    rules: ElectionRules<'_>,
+) -> Vec<Record> {
+    let (mut elections, mut others) = (Vec::new(), Vec::new());
+    for before in partitions {
+        let leave = |after: &mut Partition| after.isr.retain(|member| *member != id);
+        match edit_partition_and_elect(before, rules, leave) {
+            Some(after) if after.leader != before.leader => elections.push(after.into()),
+            after => others.extend(after.map(Record::from)),
+        }
+    }
+    elections.append(&mut others);
+    elections
 }
 
 fn broker_with_matching_epoch(

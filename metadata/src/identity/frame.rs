@@ -20,8 +20,11 @@ pub enum FrameError {
 
 /// Serializes `value` after a header with the format version, length and checksum.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    let body = postcard::to_extend(value, Vec::new()).expect("writing to memory cannot fail");
-    [&[VERSION][..], &(body.len() as u64).to_be_bytes(), &checksum(&body), &body].concat()
+    add_header(&postcard::to_extend(value, Vec::new()).expect("writing to memory cannot fail"))
+}
+
+pub(super) fn add_header(body: &[u8]) -> Vec<u8> {
+    [&[VERSION][..], &(body.len() as u64).to_be_bytes(), &checksum(body), body].concat()
 }
 
 /// Decodes one value that [`encode`] wrote, and returns it with the remaining bytes.

@@ -65,6 +65,12 @@ pub fn pss_bytes(pid: i32) -> Option<u64> {
     rollup.iter().next()?.extension.map.get("Pss").copied()
 }
 
+/// How often the present threads of a process have gone to sleep.
+pub fn sleeps(pid: i32) -> Option<u64> {
+    let threads = Process::new(pid).ok()?.tasks().ok()?;
+    Some(threads.filter_map(|it| it.ok()?.status().ok()?.voluntary_ctxt_switches).sum())
+}
+
 /// The bytes that a process has written to storage. Only the process's owner can read this value.
 pub fn disk_written_bytes(pid: i32) -> Option<u64> {
     Some(Process::new(pid).ok()?.io().ok()?.write_bytes)

@@ -9,6 +9,7 @@ use futures::future::join_all;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
+use util::clock::until_tick;
 
 use grpc::client::ControllerClient;
 use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreReport};
@@ -70,7 +71,7 @@ impl StoreConsistencyMonitor {
         let leadership = self.multiplexer.leadership();
         let mut generation = self.multiplexer.store_hint().generation;
         loop {
-            sleep(INTERVAL).await;
+            sleep(until_tick(INTERVAL)).await;
             let hint = self.multiplexer.store_hint();
             if std::mem::replace(&mut generation, hint.generation) != hint.generation {
                 self.guard.set_conflict(None);
@@ -179,7 +180,7 @@ impl StoreConsistencyMonitor {
                         self.unregistered.notify_waiters();
                     }
                     self.handle_leader_response(reply, ports).await;
-                    sleep(INTERVAL).await;
+                    sleep(until_tick(INTERVAL)).await;
                 }
             }
             Err(error) => debug!("Cannot connect to controller {leader}: {error}"),

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use metadata::switch::{CopyConfirmation, switch_commit_record};
-use metadata::{BrokerId, ClusterImage, ModeRecord, Position};
+use metadata::{BrokerId, ClusterImage, ModeRecord, Offset, Position};
 use tokio::time::Instant;
 
 use super::progress::{BrokerReadiness, SwitchPhase, SwitchReadiness};
@@ -31,6 +31,8 @@ pub(crate) struct MetadataWriteFreeze {
     /// The current backoff before metadata changes are paused again for a mode switch. It grows
     /// each time a pause times out.
     backoff: Duration,
+    /// The first offset at which this term has seen the current plan.
+    planned_at: Option<Offset>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -63,12 +65,19 @@ impl MetadataWriteFreeze {
     ) -> Option<ModeRecord> {
         let mode = committed.image.mode.as_deref();
         let Some((mode, target)) = mode.and_then(|mode| Some((mode, mode.next.as_ref()?))) else {
-            *self = Self::default();
+            if let (Some(_), Some(mode)) = (std::mem::take(self).planned_at, mode) {
+                let (generation, step) = (mode.generation + 1, "aborted".into());
+                recorder::record(recorder::Event::SwitchStep { generation, step, to: None });
+            }
             return None;
         };
-        // Ignore the reported copy progress if it is for a different target store. It may be a late
-        // message from an aborted mode switch.
-        let confirmed = state.confirmed.as_ref().filter(|it| *target == it.target);
+        // Ignore the copy progress of an aborted mode switch: that of another target store, or from
+        // before this plan.
+        let planned_at = *self.planned_at.get_or_insert(committed.offset);
+        let confirmed = state
+            .confirmed
+            .as_ref()
+            .filter(|it| *target == it.target && planned_at <= it.holds.0.offset);
         let position = Position { epoch: committed.epoch, offset: committed.offset };
         self.not_before = self.not_before.filter(|at| now < *at);
         match self.began {
@@ -88,7 +97,7 @@ impl MetadataWriteFreeze {
                     to: Some(target.mode().to_string()),
                 });
                 let backoff = (self.backoff * 2).clamp(FREEZE_TIMEOUT, BACKOFF_MAX);
-                *self = Self { began: None, not_before: Some(now + backoff), backoff };
+                *self = Self { began: None, not_before: Some(now + backoff), backoff, ..*self };
                 return None;
             }
             Some(_) => {}
@@ -128,4 +137,36 @@ fn is_ready_to_freeze(
     copied.epoch == position.epoch
         && position.offset - copied.offset.min(position.offset) <= LAG_COMMITS_MAX
         && unprepared_brokers(image, prepared).is_some_and(|brokers| brokers.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use metadata::switch::StoreLocation;
+    use metadata::{ControllerEpoch, Record};
+
+    use super::*;
+
+    #[test]
+    fn the_copy_of_an_aborted_switch_does_not_begin_the_freeze_of_the_next() {
+        let [serves, target] =
+            ["old", "new"].map(|it| StoreLocation::ZooKeeper { connect: it.into() });
+        let mode = ModeRecord { generation: 1, serves, next: Some(target.clone()), left_at_ms: 0 };
+        let epoch = ControllerEpoch::default();
+        let image = Arc::new(ClusterImage::from_records(&[Record::Mode(mode)]));
+        let (committed, mut freeze) =
+            (CommittedImage { epoch, offset: 20, image }, MetadataWriteFreeze::default());
+        for (offset, freezes) in [(15, false), (20, true)] {
+            let confirmed =
+                CopyConfirmation { target: target.clone(), holds: (Position { epoch, offset }, 0) };
+            let state = SwitchReadiness {
+                confirmed: Some(confirmed),
+                prepared: BrokerReadiness::All,
+                ..Default::default()
+            };
+            freeze.advance(&committed, true, &state, Instant::now(), 0);
+            assert_eq!(freeze.is_frozen(), freezes);
+        }
+    }
 }

@@ -263,6 +263,15 @@ impl MetadataStore for StoreMultiplexer {
         let home = self.current_store();
         home.quorum.store().commit(epoch, records).await
     }
+
+    async fn commit_prepared(
+        &self,
+        epoch: ControllerEpoch,
+        prepared: &Arc<metadata::PreparedCommit>,
+    ) -> Result<Offset, CommitError> {
+        let home = self.current_store();
+        home.quorum.store().commit_prepared(epoch, prepared).await
+    }
 }
 
 #[async_trait]

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use controller_core::batch::{BATCH_COMMANDS_MAX, CommandRequest, DecidedBatch, PendingCommit};
+use controller_core::batch::{BATCH_COMMANDS_MAX, CommandRequest, DecidedBatch};
+use metadata::PreparedCommit;
 use metadata::control::TopicSelector;
 use metadata::{
     BATCH_BYTES_MAX, Broker, ClusterImage, Command, CommandResult, ControlError, ControllerEpoch,
@@ -43,7 +44,7 @@ fn fake_decide(image: &ClusterImage, command: &Command) -> (Vec<Record>, Command
 }
 
 /// Returns the commits into which a batch is split, in order.
-fn split_into_commits(batch: &mut DecidedBatch) -> Vec<PendingCommit> {
+fn split_into_commits(batch: &mut DecidedBatch) -> Vec<PreparedCommit> {
     let rest = &mut batch.rest;
     std::iter::successors(batch.commit.take(), |before| rest.take_next_commit(&before.image))
         .collect()

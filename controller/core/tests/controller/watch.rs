@@ -29,7 +29,7 @@ struct FakeController {
 impl FakeController {
     fn commit(&mut self, records: &[Record]) {
         records.iter().for_each(|record| self.image.apply(record));
-        let change = CommittedDelta { after: self.offset, records: records.to_vec() };
+        let change = delta(self.offset, records.to_vec());
         self.offset += 1;
         self.publish(EPOCH, Some(change));
     }
@@ -185,7 +185,7 @@ fn an_offset_from_before_a_mode_switch_does_not_match_the_new_store() {
     let records = topic_records("third-one", 1);
     records.iter().for_each(|record| source.image.apply(record));
     source.offset += 1;
-    source.publish(next, Some(CommittedDelta { after: 1, records }));
+    source.publish(next, Some(delta(1, records)));
 
     // Two brokers are at the same offset of different metadata stores. Each must get its own delta,
     // not the one that was cached for the other.
@@ -238,4 +238,10 @@ fn a_connection_counts_its_streams_and_remembers_that_it_broke() {
     assert_eq!(connections.stream_count(2, 21), Some(1));
     drop(new);
     assert_eq!(connections.stream_count(2, 21), Some(0));
+}
+
+fn delta(after: metadata::Offset, records: Vec<Record>) -> CommittedDelta {
+    let unused = ClusterImage::default;
+    let commit = metadata::PreparedCommit::new(&unused(), records, unused());
+    CommittedDelta { after, commit: commit.into() }
 }

@@ -478,6 +478,51 @@ struct WatchedStore {
 }
 
 impl WatchedStore {
+    fn check_commit(&self, epoch: ControllerEpoch, offset: Offset, records: &[Record]) {
+        let mut known = self.known.lock();
+        known.copies.record_commit(self.name, records);
+        if known.newest_epoch.replace((self.name, epoch)) != Some((self.name, epoch)) {
+            known.elected_at = now();
+        }
+        if !known.succession.is_tampered()
+            && *known.controllers.entry((self.name, epoch)).or_insert(self.number) != self.number
+        {
+            known.report_violation(format!("two controllers have committed in epoch {epoch}"));
+        }
+        let mut view = self.view();
+        known.succession.sync_to_image(self.name, view.0, &view.1);
+        view.0 = offset;
+        records.iter().for_each(|record| view.1.apply(record));
+        let kind = known.succession.record_commit(self.name, epoch, offset, records);
+        let is_mode_record = records.iter().any(|it| matches!(it, Record::Mode(_)));
+        if matches!(kind, Ok(CommitKind::Change | CommitKind::Succession)) && !is_mode_record {
+            known.is_switch_paused = false;
+        }
+        match kind {
+            Ok(CommitKind::Change) => known.apply_and_check_commit(records),
+            Ok(CommitKind::Succession) => {
+                let before = known.image.janus_version();
+                known.reload_image();
+                known.check_level(before, records);
+                known.switched_at = now();
+            }
+            Ok(CommitKind::Unverified) => {
+                let before = known.image.clone();
+                known.image = known.succession.image();
+                known.record_topic_deletions(&before, records);
+                known.record_lost_topics(&before);
+                // After a metadata recovery, check that no leader epoch from before the metadata
+                // loss is reused.
+                if known.succession.recovered_generation() > 0 {
+                    known.check_one_leader_per_epoch(records);
+                }
+            }
+            Ok(CommitKind::Known | CommitKind::Copy) => {}
+            Err(what) => known.report_violation(what),
+        }
+        known.record_reused_topic_names();
+    }
+
     fn view(&self) -> MutexGuard<'_, (Offset, ClusterImage)> {
         locks::strict::lock(&self.view)
     }
@@ -561,49 +606,17 @@ impl MetadataStore for WatchedStore {
         records: &[Record],
     ) -> Result<Offset, CommitError> {
         self.check_switch(epoch, records);
-        let offset = self.store.commit(epoch, records).await?;
-        let mut known = self.known.lock();
-        known.copies.record_commit(self.name, records);
-        if known.newest_epoch.replace((self.name, epoch)) != Some((self.name, epoch)) {
-            known.elected_at = now();
-        }
-        if !known.succession.is_tampered()
-            && *known.controllers.entry((self.name, epoch)).or_insert(self.number) != self.number
-        {
-            known.report_violation(format!("two controllers have committed in epoch {epoch}"));
-        }
-        let mut view = self.view();
-        known.succession.sync_to_image(self.name, view.0, &view.1);
-        view.0 = offset;
-        records.iter().for_each(|record| view.1.apply(record));
-        let kind = known.succession.record_commit(self.name, epoch, offset, records);
-        let is_mode_record = records.iter().any(|it| matches!(it, Record::Mode(_)));
-        if matches!(kind, Ok(CommitKind::Change | CommitKind::Succession)) && !is_mode_record {
-            known.is_switch_paused = false;
-        }
-        match kind {
-            Ok(CommitKind::Change) => known.apply_and_check_commit(records),
-            Ok(CommitKind::Succession) => {
-                let before = known.image.janus_version();
-                known.reload_image();
-                known.check_level(before, records);
-                known.switched_at = now();
-            }
-            Ok(CommitKind::Unverified) => {
-                let before = known.image.clone();
-                known.image = known.succession.image();
-                known.record_topic_deletions(&before, records);
-                known.record_lost_topics(&before);
-                // After a metadata recovery, check that no leader epoch from before the metadata
-                // loss is reused.
-                if known.succession.recovered_generation() > 0 {
-                    known.check_one_leader_per_epoch(records);
-                }
-            }
-            Ok(CommitKind::Known | CommitKind::Copy) => {}
-            Err(what) => known.report_violation(what),
-        }
-        known.record_reused_topic_names();
-        Ok(offset)
+        let committed = self.store.commit(epoch, records).await;
+        committed.inspect(|offset| self.check_commit(epoch, *offset, records))
+    }
+
+    async fn commit_prepared(
+        &self,
+        epoch: ControllerEpoch,
+        prepared: &Arc<metadata::PreparedCommit>,
+    ) -> Result<Offset, CommitError> {
+        self.check_switch(epoch, &prepared.records);
+        let committed = self.store.commit_prepared(epoch, prepared).await;
+        committed.inspect(|offset| self.check_commit(epoch, *offset, &prepared.records))
     }
 }
