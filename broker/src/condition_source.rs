@@ -20,7 +20,7 @@ use crate::replica::{dynamic_settings, list_storage_conditions};
 /// Checks the conditions periodically, so that they are logged even if no tool asks.
 pub async fn check_periodically(broker: Arc<Broker>) {
     loop {
-        tokio::time::sleep(ConditionMonitor::INTERVAL).await;
+        tokio::time::sleep(util::clock::until_tick(ConditionMonitor::INTERVAL)).await;
         let broker = broker.clone();
         blocking::run(move || check(&broker)).await.ok();
     }

@@ -79,8 +79,10 @@ pub const DECOMPRESSED_BYTES: usize = 64 << 20;
 /// remainder is for outgoing connections and for files that are open only briefly.
 #[derive(Clone, Copy, Debug)]
 pub struct FileDescriptorBudget {
-    /// The file descriptors for segment and index files that stay open.
+    /// The file descriptors that segment and index files can always have.
     pub segment_files: usize,
+    /// How many more they can have while connections do not need them.
+    spare_files_max: usize,
     /// The file descriptors for accepted connections, across all listeners.
     pub connections: usize,
 }
@@ -90,6 +92,12 @@ impl FileDescriptorBudget {
         let limit = procinfo::open_file_limit().unwrap_or(usize::MAX);
         let segment_files = (limit / 4).min(4_000);
         let reserved = (limit / 8).clamp(64, 1_024);
-        Self { segment_files, connections: limit.saturating_sub(segment_files + reserved).max(16) }
+        let connections = limit.saturating_sub(segment_files + reserved).max(16);
+        Self { segment_files, spare_files_max: limit / 2 - segment_files, connections }
+    }
+
+    /// The additional descriptors for segment and index files while this many connections are open.
+    pub fn spare_files(&self, connections: usize) -> usize {
+        self.spare_files_max.min(self.connections.saturating_sub(connections))
     }
 }

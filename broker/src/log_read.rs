@@ -36,52 +36,65 @@ impl RegionFile for SentRegion {
     }
 }
 
-/// Serves page cache hits on the network thread, and other reads on a blocking thread. `None` if
-/// the read panicked.
-pub async fn execute(
-    read: PlannedRead,
-    aborts: AbortLookup,
-    from: i64,
-    zero_copy: Option<ZeroCopy>,
-) -> Option<Result<FetchedRecords, ReadError>> {
-    if let (PlannedRead::Cold(cold), Some(rule), true) = (&read, zero_copy, aborts.is_empty())
-        && let Some(region) = cold.zero_copy_region(rule)
-    {
-        if region.verified_bytes() >= YIELD_BYTES {
-            tokio::task::yield_now().await;
+/// A read that was planned under the partition's lock, and is executed without it.
+pub struct LogRead {
+    pub read: PlannedRead,
+    pub aborts: AbortLookup,
+    /// The fetch offset.
+    pub from: i64,
+    pub zero_copy: Option<ZeroCopy>,
+}
+
+impl LogRead {
+    /// Returns the read itself if it needs a file.
+    pub fn execute_if_in_memory(self) -> Result<Result<FetchedRecords, ReadError>, Box<Self>> {
+        match matches!(self.read, PlannedRead::Cold(_)) || self.aborts.reads_disk() {
+            true => Err(Box::new(self)),
+            false => Ok(self.execute_blocking()),
         }
-        let region = FileRegion { bytes: region.bytes(), file: Arc::new(SentRegion(region)) };
-        let records = Chunks(vec![Piece::File(Box::new(region))]);
-        return Some(Ok(FetchedRecords { records, aborted: Vec::new() }));
     }
-    let cached = match &read {
-        PlannedRead::Cold(cold) if crate::blocking::is_multi_threaded() => cold.execute_if_cached(),
-        _ => None,
-    };
-    let read = match cached {
-        Some(bytes) => {
+
+    /// Serves page cache hits on the network thread, and other reads on a blocking thread. `None` if
+    /// the read panicked.
+    pub async fn execute(mut self) -> Option<Result<FetchedRecords, ReadError>> {
+        if let (PlannedRead::Cold(cold), Some(rule), true) =
+            (&self.read, self.zero_copy, self.aborts.is_empty())
+            && let Some(region) = cold.zero_copy_region(rule)
+        {
+            if region.verified_bytes() >= YIELD_BYTES {
+                tokio::task::yield_now().await;
+            }
+            let region = FileRegion { bytes: region.bytes(), file: Arc::new(SentRegion(region)) };
+            let records = Chunks(vec![Piece::File(Box::new(region))]);
+            return Some(Ok(FetchedRecords { records, aborted: Vec::new() }));
+        }
+        if let PlannedRead::Cold(cold) = &self.read
+            && crate::blocking::is_multi_threaded()
+            && let Some(bytes) = cold.execute_if_cached()
+        {
             if bytes.len() >= YIELD_BYTES {
                 tokio::task::yield_now().await;
             }
-            PlannedRead::Tail(if bytes.is_empty() { Vec::new() } else { vec![bytes] })
+            self.read = PlannedRead::Tail(if bytes.is_empty() { Vec::new() } else { vec![bytes] });
         }
-        None => read,
-    };
-    let may_block = matches!(read, PlannedRead::Cold(_)) || aborts.reads_disk();
-    let execute = move || -> Result<FetchedRecords, ReadError> {
-        let chunks = read.execute()?;
+        match self.execute_if_in_memory() {
+            Ok(records) => Some(records),
+            Err(read) => crate::blocking::run(move || read.execute_blocking()).await.ok(),
+        }
+    }
+
+    fn execute_blocking(self) -> Result<FetchedRecords, ReadError> {
+        let chunks = self.read.execute()?;
         let mut aborted = Vec::new();
-        if !aborts.is_empty()
+        if !self.aborts.is_empty()
             && let Some(end_offset) = chunks.last().and_then(end_offset)
         {
-            aborted.extend(aborts.execute(from..end_offset)?.iter().map(|it| AbortedTransaction {
-                producer_id: it.producer_id,
-                first_offset: it.first_offset,
+            aborted.extend(self.aborts.execute(self.from..end_offset)?.iter().map(|it| {
+                AbortedTransaction { producer_id: it.producer_id, first_offset: it.first_offset }
             }));
         }
         Ok(FetchedRecords { records: Chunks::from_iter(chunks), aborted })
-    };
-    if may_block { crate::blocking::run(execute).await.ok() } else { Some(execute()) }
+    }
 }
 
 /// The offset after the last batch.

@@ -1,8 +1,12 @@
 //! The tokio runtime of a broker process.
 
+mod watchdog;
+
 use std::io;
 
 use tokio::runtime::Builder;
+
+use self::watchdog::Watchdog;
 
 /// Runs `main` on a new runtime. The caller must then end the process, which stops all other tasks.
 ///
@@ -14,12 +18,17 @@ pub fn block_on_and_leak_runtime<T>(
     blocking_threads: usize,
     main: impl Future<Output = T>,
 ) -> io::Result<T> {
-    let runtime = Builder::new_multi_thread()
+    let mut builder = Builder::new_multi_thread();
+    let watchdog = (network_threads > 1)
+        .then(|| Watchdog::install(&mut builder, network_threads))
+        .transpose()?;
+    let runtime = builder
         .worker_threads(network_threads)
         .max_blocking_threads(blocking_threads)
         .thread_name("broker")
         .enable_all()
         .build()?;
+    watchdog.map_or(Ok(()), |it| it.start(runtime.handle().clone()))?;
     let outcome = runtime.block_on(main);
     std::mem::forget(runtime);
     Ok(outcome)
@@ -57,6 +66,37 @@ mod tests {
     #[test]
     fn blocking_work_is_not_cancelled_while_the_process_exits() {
         assert_eq!(after_main(async { blocking::run(|| 7).await }).unwrap(), 7);
+    }
+
+    #[test]
+    fn a_socket_is_served_while_the_thread_that_watched_it_is_blocked() {
+        use std::io::Write;
+
+        use tokio::io::AsyncReadExt;
+
+        let main = async {
+            let (mut first, mut long) = socket_pair();
+            let (mut second, mut short) = socket_pair();
+            let (serve, served) = mpsc::channel();
+            tokio::spawn(async move { serve.send(short.read_u8().await.unwrap()) });
+            let blocked = tokio::spawn(async move {
+                long.read_u8().await.unwrap();
+                second.write_all(&[7]).unwrap();
+                served.recv_timeout(Duration::from_secs(10))
+            });
+            // Let all threads go to sleep, so that only one wakes.
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            std::thread::sleep(Duration::from_millis(50));
+            first.write_all(&[1]).unwrap();
+            blocked.await.unwrap()
+        };
+        assert_eq!(block_on_and_leak_runtime(4, 1, main).unwrap(), Ok(7));
+    }
+
+    fn socket_pair() -> (std::os::unix::net::UnixStream, tokio::net::UnixStream) {
+        let (client, server) = std::os::unix::net::UnixStream::pair().unwrap();
+        server.set_nonblocking(true).unwrap();
+        (client, tokio::net::UnixStream::from_std(server).unwrap())
     }
 
     #[test]

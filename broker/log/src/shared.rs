@@ -4,6 +4,9 @@
 //! A broker may have more replicas than file descriptors, so no log owns a descriptor. Files are
 //! opened on demand, and the cache evicts those not recently used (second-chance algorithm). An
 //! evicted file stays open as long as an `Arc` of it exists.
+//!
+//! The cache grows by one whenever an append has to open its file, as far as there are spare
+//! descriptors. So it follows the number of logs that are written, and not that of all logs.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -58,7 +61,9 @@ impl SharedLogResources {
             files: Mutex::new(OpenFiles {
                 files: HashMap::new(),
                 clock: VecDeque::new(),
-                limit: open_files.max(1),
+                size_min: open_files.max(1),
+                growth: 0,
+                growth_max: 0,
             }),
             next_file_id: AtomicU64::new(0),
             next_guard: AtomicU64::new(1),
@@ -74,6 +79,15 @@ impl SharedLogResources {
     /// ([`crate::ZeroCopy::Checked`]). It starts at 0, which remembers no checks.
     pub fn set_check_lifetime_ms(&self, lifetime_ms: i64) {
         self.check_lifetime_ms.store(lifetime_ms, Ordering::Relaxed);
+    }
+
+    /// Sets by how many files the cache may exceed the size that it was created with, and closes any
+    /// beyond that.
+    pub fn set_spare_descriptors(&self, count: usize) {
+        let mut files = lock(&self.files);
+        (files.growth, files.growth_max) = (files.growth.min(count), count);
+        let limit = files.limit();
+        files.shrink_to(limit);
     }
 
     /// Turns zero-copy reads off unless they are safe in `log_directory`. Blocks.
@@ -145,12 +159,13 @@ impl SharedLogResources {
         id: FileId,
         open: impl Fn() -> Result<DiskFile, StorageError>,
     ) -> Result<Arc<DiskFile>, StorageError> {
-        Ok(self.get_or_open_entry(id, open)?.file.clone())
+        Ok(self.get_or_open_entry(id, false, open)?.file.clone())
     }
 
     fn get_or_open_entry(
         &self,
         id: FileId,
+        is_for_append: bool,
         open: impl Fn() -> Result<DiskFile, StorageError>,
     ) -> Result<Arc<OpenFile>, StorageError> {
         if let Some(known) = lock(&self.files).files.get(&id) {
@@ -168,7 +183,11 @@ impl SharedLogResources {
             drop(files);
             open()
         })?);
-        Ok(lock(&self.files).insert(id, file))
+        let mut files = lock(&self.files);
+        if is_for_append && files.files.len() >= files.limit() {
+            files.growth = files.growth_max.min(files.growth + 1);
+        }
+        Ok(files.insert(id, file))
     }
 
     /// Evicts a file from the cache, for example after it was removed or replaced.
@@ -194,7 +213,7 @@ impl FileShortcut {
             known.used.store(true, Ordering::Relaxed);
             return Ok(known.file.clone());
         }
-        let entry = shared.get_or_open_entry(id, open)?;
+        let entry = shared.get_or_open_entry(id, true, open)?;
         self.0 = Arc::downgrade(&entry);
         Ok(entry.file.clone())
     }
@@ -205,7 +224,9 @@ struct OpenFiles {
     files: HashMap<FileId, Arc<OpenFile>>,
     /// The eviction queue: one entry per open file, plus stale entries of closed files.
     clock: VecDeque<FileId>,
-    limit: usize,
+    size_min: usize,
+    growth: usize,
+    growth_max: usize,
 }
 
 #[derive(Debug)]
@@ -215,6 +236,10 @@ struct OpenFile {
 }
 
 impl OpenFiles {
+    fn limit(&self) -> usize {
+        self.size_min + self.growth
+    }
+
     fn insert(&mut self, id: FileId, file: Arc<DiskFile>) -> Arc<OpenFile> {
         let file = match self.files.entry(id) {
             Entry::Occupied(open) => return open.get().clone(),
@@ -222,13 +247,13 @@ impl OpenFiles {
         };
         let file = file.clone();
         self.clock.push_back(id);
-        self.shrink_to(self.limit);
+        self.shrink_to(self.limit());
         file
     }
 
     fn shrink_to(&mut self, count: usize) {
         let mut chances = self.clock.len();
-        while self.files.len() > count || self.clock.len() > 2 * self.limit {
+        while self.files.len() > count || self.clock.len() > 2 * self.limit() {
             let Some(oldest) = self.clock.pop_front() else { break };
             match self.files.get(&oldest) {
                 // Appends mark files as used without the lock, so limit the second chances.
@@ -261,6 +286,30 @@ mod tests {
             _ => Err(StorageError::new("open", file.path(), rustix::io::Errno::MFILE.into())),
         };
         assert!((0..50).all(|id| shared.get_or_open_file(id, open).is_ok()));
+    }
+
+    #[test]
+    fn the_cache_grows_for_the_files_that_are_written_while_descriptors_are_spare() {
+        let (file, shared) =
+            (tempfile::NamedTempFile::new().unwrap(), SharedLogResources::new(0, 10));
+        let opened = AtomicU64::new(0);
+        let open = || {
+            opened.fetch_add(1, Ordering::Relaxed);
+            DiskFile::open(file.path())
+        };
+        shared.set_spare_descriptors(100);
+        assert!((0..50).all(|id| shared.get_or_open_file(id, open).is_ok()));
+        assert_eq!(shared.open_file_count(), 10);
+        let mut written: [FileShortcut; 30] = Default::default();
+        let mut write_each = || {
+            assert!(
+                (0..).zip(&mut written).all(|(id, it)| it.get_or_open(&shared, id, open).is_ok())
+            );
+            opened.swap(0, Ordering::Relaxed)
+        };
+        assert_eq!([write_each(), write_each()], [80, 0]);
+        shared.set_spare_descriptors(5);
+        assert_eq!(shared.open_file_count(), 15);
     }
 
     #[test]

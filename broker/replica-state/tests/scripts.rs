@@ -243,10 +243,12 @@ impl ScriptRunner {
                 last_fetched_epoch: -1,
                 log_start: Default::default(),
             };
-            self.reader.add_or_update(key, wanted, |_| ());
+            self.reader.add_or_update(&key, wanted, drop);
         }
         let (mut trace, mut bytes) = (String::new(), 0);
-        for index in self.reader.take_partitions_to_read(Vec::new()) {
+        let mut indexes = Vec::new();
+        self.reader.select_partitions_to_read(&mut indexes);
+        for index in indexes {
             let key = self.reader.entry(index).expect("candidates exist").key.clone();
             let batches = self.batches.entry(key.clone()).or_default();
             let mut count = 0;

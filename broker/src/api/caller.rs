@@ -1,7 +1,7 @@
 //! The client or broker at the other end of a connection.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use kafka::Str;
 use metadata::BrokerId;
 use partition_log::ZeroCopy;
 use security::{Principal, Quotas, resolve_quota};
-use tokio::sync::Notify;
 use tokio::time::Instant;
 use util::locks;
 
 use super::rejected_batches::RejectedBatches;
 use crate::clock::monotonic_ms;
+use crate::replica::fetch_session::ConnectionSession;
 use crate::share::ConnectionSessions;
 use crate::throttle::ConnectionThrottle;
 
@@ -32,9 +32,9 @@ pub struct ConnectionState {
     pub address: SocketAddr,
     /// Which batches may be sent to a consumer straight from their file. `None` with TLS.
     pub zero_copy: Option<ZeroCopy>,
-    /// Notified when a peer broker sends another request on this connection, so that its
-    /// long-polling Fetch returns at once.
-    pub next_request: Notify,
+    /// See [`Self::on_next_request_arrived`].
+    has_next_request: AtomicBool,
+    fetch_session: Mutex<Option<Box<ConnectionSession>>>,
     pub(super) throttle: ConnectionThrottle,
     pub(super) share_sessions: ConnectionSessions,
     /// The client id of the first request.
@@ -54,7 +54,8 @@ impl ConnectionState {
             listener,
             address,
             zero_copy: None,
-            next_request: Notify::new(),
+            has_next_request: AtomicBool::new(false),
+            fetch_session: Mutex::default(),
             throttle: ConnectionThrottle::default(),
             share_sessions: ConnectionSessions::default(),
             client_id: OnceLock::new(),
@@ -72,6 +73,20 @@ impl ConnectionState {
         let sent = &sent[..sent.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
         let first = self.client_id.get_or_init(|| Str::from(sent));
         if **first == *sent { first.clone() } else { Str::from(sent) }
+    }
+
+    /// Makes the long-polling Fetch of a peer broker return when the connection next polls it.
+    pub fn on_next_request_arrived(&self) {
+        self.has_next_request.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn take_next_request_arrived(&self) -> bool {
+        self.has_next_request.swap(false, Ordering::Relaxed)
+    }
+
+    /// The session that is kept between this connection's sessionless Fetch requests.
+    pub(super) fn fetch_session(&self) -> MutexGuard<'_, Option<Box<ConnectionSession>>> {
+        locks::lock(&self.fetch_session)
     }
 
     pub(super) fn rejected_batches(&self) -> MutexGuard<'_, RejectedBatches> {

@@ -74,7 +74,7 @@ mod write_txn_markers;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{self, Poll, Waker};
+use std::task::{self, Poll, Waker, ready};
 
 use bytes::Bytes;
 use futures::future::Either;
@@ -104,13 +104,14 @@ pub enum DispatchOutcome {
 
 impl DispatchOutcome {
     /// Polls a request handler once, so that it runs until it completes or has to wait.
-    pub fn poll_once(mut self, context: &mut task::Context<'_>) -> Self {
-        let Self::Later(response) = &mut self else { return self };
-        match response.as_mut().poll(context) {
-            Poll::Pending => self,
-            Poll::Ready(Some(response)) => Self::Now(response),
-            Poll::Ready(None) => Self::Later(Box::pin(std::future::ready(None))),
+    pub fn poll_once(&mut self, context: &mut task::Context<'_>) -> Poll<()> {
+        if let Self::Later(response) = self {
+            *self = match ready!(response.as_mut().poll(context)) {
+                Some(response) => Self::Now(response),
+                None => Self::Later(Box::pin(std::future::ready(None))),
+            };
         }
+        Poll::Ready(())
     }
 }
 
@@ -352,7 +353,9 @@ impl UndecodedRequest {
         // first. A no-op waker is enough, because the connection task polls the reply again with
         // its own waker.
         crate::blocking::in_place(|| {
-            authorize_and_run().poll_once(&mut task::Context::from_waker(Waker::noop()))
+            let mut reply = authorize_and_run();
+            _ = reply.poll_once(&mut task::Context::from_waker(Waker::noop()));
+            reply
         })
     }
 }

@@ -16,6 +16,8 @@ const ZSTD_VERSION: i16 = 7;
 /// How many bytes one request may decompress on the network thread, where it blocks other
 /// connections.
 const INLINE_BYTES: usize = 4 << 20;
+/// A byte that is compressed again counts as this many of them.
+const RECOMPRESSION_COST: usize = 128;
 /// The limit on record errors in one response. Once it is reached, each further partition lists
 /// only its first record error.
 const RECORD_ERRORS_MAX: usize = 10_000;
@@ -41,19 +43,29 @@ impl Validator {
         records: Bytes,
         config: &LogConfig,
     ) -> Result<ValidatedRecords, AppendError> {
-        check_single_supported_batch(&records, self.version)?;
-        let mut result = ValidatedRecords::with_decompression_budget(
-            &records,
-            config,
-            self.now_ms,
-            &mut self.inline_bytes,
-        );
-        if matches!(result, Err(AppendError::DecompressedTooLarge { .. })) {
-            // The request's decompression budget is used up. Move the other connections to another
-            // thread, and validate again with the topic's size limit.
-            self.inline_bytes = 0;
-            result = blocking::in_place(|| ValidatedRecords::new(records, config, self.now_ms));
-        }
+        let codec =
+            check_single_supported_batch(&records, self.version)?.and_then(|it| it.codec().ok());
+        let is_recompressed =
+            config.compression.is_some_and(|it| it != Codec::None && Some(it) != codec);
+        let cost = if is_recompressed { records.len() * RECOMPRESSION_COST } else { 0 };
+        let inline = self.inline_bytes.checked_sub(cost).map(|left| {
+            self.inline_bytes = left;
+            ValidatedRecords::with_decompression_budget(
+                &records,
+                config,
+                self.now_ms,
+                &mut self.inline_bytes,
+            )
+        });
+        let mut result = match inline {
+            // The request's budget is used up. Move the other connections to another thread, and
+            // validate with the topic's size limit.
+            None | Some(Err(AppendError::DecompressedTooLarge { .. })) => {
+                self.inline_bytes = 0;
+                blocking::in_place(|| ValidatedRecords::new(records, config, self.now_ms))
+            }
+            Some(result) => result,
+        };
         if let Err(AppendError::Records(errors)) = &mut result {
             errors.listed.truncate(self.record_errors.max(1));
             self.record_errors = self.record_errors.saturating_sub(errors.listed.len());

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use kafka::{Chunks, EncodeError};
 
 use super::access::{RequestAuthorizer, ResponseFilter};
@@ -31,12 +32,12 @@ impl<M: ThrottledResponse> Responder<M> {
         response: impl Future<Output = M> + Send + 'static,
     ) -> DispatchOutcome {
         let meter = self.meter.clone();
-        let frame = Box::pin(async move {
-            let response = response.await;
+        // An async block would hold the handler's future twice.
+        let frame = Box::pin(response.map(|response| {
             self.encode(response)
                 .inspect_err(|error| tracing::error!("cannot encode {}: {error}", M::NAME))
                 .ok()
-        });
+        }));
         with_request_time_quota(DispatchOutcome::Later(frame), meter)
     }
 

@@ -127,8 +127,16 @@ impl DiskHealth {
     }
 
     pub fn directory_containing(&self, path: &Path) -> Option<usize> {
+        // Comparing components is slow, and a log's path is usually its directory's plus a name.
+        let is_inside = |directory: &Path| {
+            let rest = path
+                .as_os_str()
+                .as_encoded_bytes()
+                .strip_prefix(directory.as_os_str().as_encoded_bytes());
+            matches!(rest, Some([b'/', ..])) || path.starts_with(directory)
+        };
         (0..self.directories.len())
-            .filter(|at| path.starts_with(&self.directories[*at]))
+            .filter(|at| is_inside(&self.directories[*at]))
             .max_by_key(|at| self.directories[*at].as_os_str().len())
     }
 

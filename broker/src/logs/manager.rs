@@ -99,6 +99,10 @@ impl LogManager {
         self.options.shared.set_check_lifetime_ms(lifetime_ms);
     }
 
+    pub fn set_spare_descriptors(&self, count: usize) {
+        self.options.shared.set_spare_descriptors(count);
+    }
+
     pub fn evict_old_cached_batches(&self) {
         self.options.shared.evict_old_tail_entries();
     }

@@ -2,17 +2,22 @@
 //! decides the order of the partitions.
 //!
 //! A session subscribes to offset changes of each of its partitions, so that a fetch reads only the
-//! changed ones. A sessionless request uses the same code, with a temporary session that lives as
-//! long as the request.
+//! changed ones. A client that does not use sessions, such as librdkafka, names all its partitions in
+//! every request. Its connection keeps a session anyway ([`ConnectionSession`]).
 
+use std::hash::{Hash, Hasher};
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use kafka::Str;
-use metadata::{BrokerId, Uuid};
-use replica_state::{PartitionFetchParams, ReadOutcome, Session, SessionCache, WakeOn};
+use metadata::{BrokerId, Position, Uuid};
+use replica_state::{PartitionFetchParams, Session, SessionCache, WakeOn};
 use security::{Acls, Principal};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, Sleep, sleep_until};
 use util::locks;
 
 use super::waiting::ReaderSignal;
@@ -23,32 +28,76 @@ use crate::limits::SESSION_PARTITIONS;
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Names a partition in a session: by topic id from version 13 on, else by name.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Eq)]
 pub struct SessionKey {
     pub topic: Str,
     pub topic_id: Uuid,
     pub partition: i32,
 }
 
-/// The local replica of one partition in a fetch session, and the subscription to its changes.
-pub struct LocalReplica {
-    /// The cached local replica, or `None` while this broker does not host the partition.
-    pub partition: Option<Arc<Partition>>,
-    pub subscription: Option<usize>,
+impl SessionKey {
+    /// Compares no empty names, which would cost a call for every partition.
+    #[inline]
+    pub fn is_of_topic(&self, name: &str, id: Uuid) -> bool {
+        self.topic_id == id
+            && self.topic.len() == name.len()
+            && (name.is_empty() || *self.topic == *name)
+    }
 }
 
-pub type SessionPartition = replica_state::SessionPartition<SessionKey, LocalReplica>;
+impl PartialEq for SessionKey {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        self.partition == other.partition && self.is_of_topic(&other.topic, other.topic_id)
+    }
+}
+
+impl Hash for SessionKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        match self.topic.is_empty() {
+            true => state.write(self.topic_id.as_bytes()),
+            false => state.write(self.topic.as_bytes()),
+        }
+        state.write_i32(self.partition);
+    }
+}
+
+/// The local replica of one partition in a fetch session, and the subscription to its changes.
+pub struct LocalReplica {
+    pub partition: Arc<Partition>,
+    pub subscription: usize,
+}
+
+impl LocalReplica {
+    fn subscribe(
+        partition: Arc<Partition>,
+        signal: &Arc<ReaderSignal>,
+        index: u32,
+        moves: WakeOn,
+    ) -> Self {
+        Self { subscription: partition.subscribe(signal.clone(), index, moves), partition }
+    }
+}
+
+impl Drop for LocalReplica {
+    fn drop(&mut self) {
+        self.partition.unsubscribe(self.subscription);
+    }
+}
+
+/// Its replica is `None` while this broker does not host the partition.
+pub type SessionPartition = replica_state::SessionPartition<SessionKey, Option<LocalReplica>>;
 
 pub struct FetchSession {
+    /// 0 if the client does not know of the session.
     pub id: i32,
     /// The epoch that the next request must carry.
     pub next_epoch: i32,
+    pub partitions: Session<SessionKey, Option<LocalReplica>>,
     moves: WakeOn,
-    pub signal: Arc<ReaderSignal>,
-    partitions: Session<SessionKey, LocalReplica>,
-    /// Whether the session subscribes to offset changes of its partitions. That takes every
-    /// partition's lock, so a request without a session subscribes only when it has to wait.
-    subscribes: bool,
+    signal: Arc<ReaderSignal>,
+    /// Ends each long poll. Postponing a timer is much cheaper than setting a new one.
+    timer: Option<Pin<Box<Sleep>>>,
     /// The ACLs at the previous fetch.
     acls: Option<Acls>,
     /// The isolation level of the previous fetch.
@@ -56,81 +105,53 @@ pub struct FetchSession {
 }
 
 impl FetchSession {
-    /// Creates an empty fetch session. With `id` 0, it lives for only one request.
     pub fn new(id: i32, moves: WakeOn) -> Self {
         Self {
             id,
             next_epoch: 1,
+            partitions: Session::default(),
             moves,
             signal: Arc::default(),
-            partitions: Session::default(),
-            subscribes: id != 0,
+            timer: None,
             acls: None,
             read_committed: false,
         }
     }
 
-    /// Adds a partition to the session or updates its fetch parameters, so that this fetch reads
-    /// it.
-    pub fn add_or_update(
+    /// Takes over one partition of a request. `find` looks up its replica if it is new.
+    #[inline]
+    pub fn request_partition(
         &mut self,
-        key: SessionKey,
+        is_full_request: bool,
+        key: &SessionKey,
         wanted: PartitionFetchParams,
-        find: impl FnOnce(&SessionKey) -> Option<Arc<Partition>>,
+        find: impl FnOnce() -> Option<Arc<Partition>>,
     ) {
-        let host = |key: &SessionKey| LocalReplica { partition: find(key), subscription: None };
-        if let Some(index) = self.partitions.add_or_update(key, wanted, host)
-            && self.subscribes
-        {
-            self.subscribe(index);
+        let host = |index| Some(LocalReplica::subscribe(find()?, &self.signal, index, self.moves));
+        match is_full_request {
+            true => self.partitions.list(key, wanted, host),
+            false => self.partitions.add_or_update(key, wanted, host),
         }
     }
 
-    /// Removes a partition from the session.
-    pub fn forget(&mut self, key: &SessionKey) {
-        if let Some(entry) = self.partitions.forget(key) {
-            unsubscribe(&entry.hosted);
+    /// Replaces `indexes` with those of the partitions that this fetch must read.
+    pub fn select_partitions_to_read(&mut self, indexes: &mut Vec<u32>) {
+        indexes.clear();
+        self.signal.move_changed_into(indexes);
+        self.partitions.select_partitions_to_read(indexes);
+    }
+
+    /// Waits for a change of a partition, or for `deadline`. Returns whether the deadline has passed.
+    pub fn poll_change(&mut self, deadline: Instant, context: &mut Context<'_>) -> Poll<bool> {
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(Instant::now())));
+        // A reset also starts the timer.
+        if timer.deadline() != deadline {
+            timer.as_mut().reset(deadline);
         }
-    }
-
-    /// Subscribes to offset changes of all partitions, before a request without a session waits.
-    /// Returns false if the subscriptions already exist.
-    pub fn subscribe_all(&mut self) -> bool {
-        let first = !self.subscribes;
-        if first {
-            self.subscribes = true;
-            let indexes: Vec<u32> = self.partitions.indexes().collect();
-            indexes.into_iter().for_each(|index| self.subscribe(index));
+        match self.signal.poll_woken(context) {
+            Poll::Ready(()) => Poll::Ready(timer.is_elapsed()),
+            Poll::Pending => timer.as_mut().poll(context).map(|()| true),
         }
-        first
-    }
-
-    fn subscribe(&mut self, index: u32) {
-        let Some(entry) = self.partitions.entry(index) else { return };
-        if let Some(partition) = &entry.hosted.partition {
-            let subscription = partition.subscribe(self.signal.clone(), index, self.moves);
-            entry.hosted.subscription = Some(subscription);
-        }
-    }
-
-    /// The session indexes of the partitions that this fetch must read, without duplicates.
-    pub fn take_partitions_to_read(&mut self) -> Vec<u32> {
-        self.partitions.take_partitions_to_read(self.signal.take_changed())
-    }
-
-    /// Records the outcome of reading a partition, which decides whether the next fetch rereads it.
-    pub fn record_outcome(&mut self, index: u32, outcome: ReadOutcome) {
-        self.partitions.record_outcome(index, outcome);
-    }
-
-    /// Checks this partition again in the next fetch, even if its offsets do not change.
-    pub fn mark_for_reread(&mut self, index: u32) {
-        self.partitions.mark_for_reread(index);
-    }
-
-    pub fn mark_all_for_reread(&mut self) {
-        let indexes: Vec<u32> = self.partitions.indexes().collect();
-        indexes.into_iter().for_each(|index| self.mark_for_reread(index));
     }
 
     /// Makes the next fetch check all partitions if the ACLs have changed, so that a revoked
@@ -138,7 +159,7 @@ impl FetchSession {
     pub fn reread_all_if_acls_changed(&mut self, acls: &Acls) {
         if !self.acls.as_ref().is_some_and(|it| it.ptr_eq(acls)) {
             self.acls = Some(acls.clone());
-            self.mark_all_for_reread();
+            self.partitions.mark_all_for_reread();
         }
     }
 
@@ -146,47 +167,51 @@ impl FetchSession {
     /// `read_uncommitted`, which may make more records visible.
     pub fn reread_all_if_now_uncommitted(&mut self, read_committed: bool) {
         if std::mem::replace(&mut self.read_committed, read_committed) && !read_committed {
-            self.mark_all_for_reread();
+            self.partitions.mark_all_for_reread();
         }
     }
 
-    pub fn entry(&mut self, index: u32) -> Option<&mut SessionPartition> {
-        self.partitions.entry(index)
-    }
-
-    /// Looks up the local replica of the session's partition at `index` again, because the
-    /// partition may have been created, deleted or reassigned.
-    pub fn refresh_replica(
+    /// Looks up the local replica of the partition at `index` if it has none, because the partition
+    /// may have been created or reassigned since.
+    pub fn find_missing_replica(
         &mut self,
         index: u32,
         find: impl FnOnce(&SessionKey) -> Option<Arc<Partition>>,
     ) {
-        let Some(entry) = self.partitions.entry(index) else { return };
-        let found = find(&entry.key);
-        let same = match (&found, &entry.hosted.partition) {
-            (Some(found), Some(known)) => Arc::ptr_eq(found, known),
-            (None, None) => true,
-            _ => false,
-        };
-        if !same {
-            unsubscribe(&entry.hosted);
-            entry.hosted = LocalReplica { partition: found, subscription: None };
-            if self.subscribes {
-                self.subscribe(index);
-            }
+        if let Some(entry) = self.partitions.entry(index).filter(|it| it.hosted.is_none()) {
+            entry.hosted = find(&entry.key)
+                .map(|it| LocalReplica::subscribe(it, &self.signal, index, self.moves));
         }
     }
 }
 
-impl Drop for FetchSession {
-    fn drop(&mut self) {
-        self.partitions.entries().for_each(|entry| unsubscribe(&entry.hosted));
+/// What the response for an unchanged partition depends on, besides its fetch parameters.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct FetchCircumstances {
+    pub metadata: Position,
+    pub version: i16,
+    pub read_committed: bool,
+    pub accepts_follower: bool,
+}
+
+/// The session of a connection's last sessionless request. It serves the next one in the same
+/// circumstances.
+pub struct ConnectionSession {
+    pub session: FetchSession,
+    pub circumstances: FetchCircumstances,
+    /// Its share of the partitions that all connections may keep.
+    share: Option<OwnedSemaphorePermit>,
+}
+
+impl ConnectionSession {
+    pub fn new(moves: WakeOn, circumstances: FetchCircumstances) -> Self {
+        Self { session: FetchSession::new(0, moves), circumstances, share: None }
     }
 }
 
-fn unsubscribe(hosted: &LocalReplica) {
-    if let (Some(partition), Some(key)) = (&hosted.partition, hosted.subscription) {
-        partition.unsubscribe(key);
+impl std::fmt::Debug for ConnectionSession {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "a session of {} partitions", self.session.partitions.peak_len())
     }
 }
 
@@ -202,11 +227,29 @@ pub enum Owner {
 type SharedSession = Arc<tokio::sync::Mutex<FetchSession>>;
 
 /// The sessions of all clients and followers, at most `max.incremental.fetch.session.cache.slots`.
-pub struct FetchSessions(Mutex<SessionCache<(Owner, SharedSession)>>);
+pub struct FetchSessions {
+    cache: Mutex<SessionCache<(Owner, SharedSession)>>,
+    /// A permit for each partition that a [`ConnectionSession`] may keep.
+    connection_partitions: Arc<Semaphore>,
+}
 
 impl FetchSessions {
     pub fn new(slots_max: usize, seed: i32) -> Self {
-        Self(Mutex::new(SessionCache::new(slots_max, SESSION_PARTITIONS, seed)))
+        Self {
+            cache: Mutex::new(SessionCache::new(slots_max, SESSION_PARTITIONS, seed)),
+            connection_partitions: Arc::new(Semaphore::new(SESSION_PARTITIONS)),
+        }
+    }
+
+    /// Whether a connection may keep its session for the next request.
+    pub fn try_keep(&self, kept: &mut ConnectionSession) -> bool {
+        let partitions = kept.session.partitions.peak_len();
+        kept.share.take_if(|it| it.num_permits() < partitions);
+        if kept.share.is_none() {
+            let permits = self.connection_partitions.clone();
+            kept.share = permits.try_acquire_many_owned(partitions as u32).ok();
+        }
+        kept.share.is_some()
     }
 
     /// Returns an id for a new session, evicting others if necessary; `None` if the cache is full.
@@ -249,13 +292,13 @@ impl FetchSessions {
     }
 
     fn lock(&self) -> MutexGuard<'_, SessionCache<(Owner, SharedSession)>> {
-        locks::strict::lock(&self.0)
+        locks::strict::lock(&self.cache)
     }
 }
 
 /// Returns the local replica of a fetch session's partition, or an unknown-topic error.
-pub fn local_replica(entry: &SessionPartition) -> Result<&Arc<Partition>, ReplicaError> {
-    entry.hosted.partition.as_ref().ok_or(if entry.key.topic_id.is_nil() {
+pub fn local_replica(entry: &SessionPartition) -> Result<&LocalReplica, ReplicaError> {
+    entry.hosted.as_ref().ok_or(if entry.key.topic_id.is_nil() {
         ReplicaError::UnknownTopicOrPartition
     } else {
         ReplicaError::UnknownTopicId

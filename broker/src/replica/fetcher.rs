@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 use kafka::ErrorCode;
 use kafka::messages::fetch::{
@@ -25,7 +25,7 @@ use kafka::messages::fetch::{
 };
 use metadata::BrokerId;
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use util::locks;
 
 pub use self::manager::{FetcherAssignment, Fetchers};
@@ -293,7 +293,9 @@ impl Fetcher {
     /// Fetches until the connection fails. Returns `Ok` when the broker is stopping.
     async fn fetch_loop(&mut self, connection: &mut PeerConnection) -> Result<(), PeerError> {
         loop {
-            while let Some(Some(key)) = self.flushes.next().now_or_never() {
+            while !self.flushes.is_empty()
+                && let Some(Some(key)) = self.flushes.next().now_or_never()
+            {
                 self.on_flushed(key);
             }
             let idle = self.in_flight.is_empty();
@@ -315,9 +317,8 @@ impl Fetcher {
                 received = connection.receive::<FetchRequest>(FETCH_VERSION), if waits => {
                     Event::Response(received)
                 }
-                () = tokio::time::sleep_until(retry_due.unwrap_or_else(Instant::now)),
-                    if retry_due.is_some() => Event::RetryDue,
-                Some(key) = self.flushes.next() => Event::Flushed(key),
+                Some(()) = OptionFuture::from(retry_due.map(sleep_until)), if retry_due.is_some() => Event::RetryDue,
+                Some(key) = self.flushes.next(), if !self.flushes.is_empty() => Event::Flushed(key),
             };
             match event {
                 Event::Changes(None) => return Ok(()),
@@ -409,7 +410,7 @@ impl Fetcher {
         let number = self.requests_sent + 1;
         let admitted = self.admit_throttled_partitions();
         let mut topics: Vec<FetchTopic> = Vec::new();
-        for key in std::mem::take(&mut self.stale) {
+        while let Some(key) = self.stale.pop_first() {
             let following = self.following.get_mut(&key).filter(|it| !it.awaits_flush);
             let Some(following) = following else { continue };
             let position =
@@ -472,8 +473,7 @@ impl Fetcher {
         if topics.is_empty() && is_useless {
             return Ok(());
         }
-        let forgotten = std::mem::take(&mut self.forgotten)
-            .into_iter()
+        let forgotten = std::iter::from_fn(|| self.forgotten.pop_first())
             .map(|(topic_id, partition)| ForgottenTopic {
                 topic_id,
                 partitions: vec![partition],

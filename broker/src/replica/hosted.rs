@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuar
 
 use metadata::TopicPartition;
 use mutants::RecoveryPath;
+use rustc_hash::FxBuildHasher;
 use strays::OfflineReplicaInfo;
 use util::locks;
 
@@ -22,8 +23,9 @@ pub(super) struct OfflineReplica {
 
 #[derive(Default)]
 struct OpenReplicas {
-    by_key: HashMap<ReplicaKey, Arc<Partition>>,
-    /// A lazily built list of all open replicas, for the tasks that scan them every few seconds.
+    /// The hasher needs no secret, because the controller chooses the keys.
+    by_key: HashMap<ReplicaKey, Arc<Partition>, FxBuildHasher>,
+    /// A lazily built list of all open replicas, for the tasks that visit them all.
     all: Option<Arc<[Arc<Partition>]>>,
 }
 

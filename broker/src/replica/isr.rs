@@ -16,8 +16,10 @@ use metadata::{BrokerId, Command, ControlError, ControllerEpoch};
 use mutants::Mutant;
 use replica_state::{IsrProposal, IsrProposalOutcome, PeerLiveness};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
+use util::clock::until_tick;
 
+use super::duties::Duty;
 use super::{FollowerFetchTimes, Partition, ReplicaKey, ReplicaManager};
 use crate::clock::monotonic_ms;
 use crate::control::{ActiveControllerClient, COMMANDS_PER_CALL, ImagePublisher, Lease, Requester};
@@ -80,8 +82,11 @@ impl IsrManager {
         let period = Duration::from_millis((self.options.lag_max_ms / 2).clamp(100, 5_000) as u64);
         let mut scan = interval(period);
         scan.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut silence = interval(SILENCE_CHECK_INTERVAL);
-        silence.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut silence = interval_at(
+            Instant::now() + until_tick(SILENCE_CHECK_INTERVAL),
+            SILENCE_CHECK_INTERVAL,
+        );
+        silence.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut pause = RETRY_PAUSE;
         loop {
             tokio::select! {
@@ -121,12 +126,12 @@ impl IsrManager {
 
     fn check_non_idle_partitions(&self, changes: &mut IsrCheckState) {
         changes.waiting.clear();
-        let all = self.replicas.all_open();
         // If a broker has stopped fetching, check idle partitions too. This leader may be isolated
         // and have to resign, which an idle partition cannot detect by itself.
-        let is_due = |it: &&Arc<Partition>| !changes.silent.is_empty() || !it.can_skip_isr_check();
-        let due: Vec<Arc<Partition>> = all.iter().filter(is_due).cloned().collect();
-        self.collect_isr_proposals(&due, changes);
+        match changes.silent.is_empty() {
+            true => self.collect_isr_proposals(&self.replicas.due(Duty::CheckIsr), changes),
+            false => self.collect_isr_proposals(&self.replicas.all_open(), changes),
+        }
         if mutants::active(Mutant::ForgetWhoWaitsToJoin) {
             changes.waiting.clear();
         }

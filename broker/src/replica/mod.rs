@@ -6,6 +6,7 @@
 //!    | plan: what an update changes, and in which order
 //!    | hosted: the open and the offline replicas; their logs come from `crate::logs`
 //!    | restoring, halted: restores unserved logs; tracks followers that refuse to truncate
+//!    | duties: which replicas the periodic tasks visit
 //!    | moving: moves a replica to another log directory
 //!                                    |  waiting: delayed produce and fetch requests
 //!                      fetcher ------+  follower side: a few tasks per leader broker
@@ -29,6 +30,7 @@ mod cleaner;
 mod contacts;
 mod copy_sizes;
 mod disks;
+mod duties;
 mod error;
 mod failed_directories;
 pub mod fetch_fields;

@@ -71,7 +71,7 @@ impl RetiredLogCleaner {
             let due = retries.values().map(|it| it.due.saturating_duration_since(Instant::now()));
             tokio::select! {
                 () = strays.added() => {}
-                () = sleep(due.fold(IDLE_INTERVAL, Duration::min)) => {}
+                () = sleep(due.fold(util::clock::until_tick(IDLE_INTERVAL), Duration::min)) => {}
             }
             if !strays.has_work() {
                 retries.clear();

@@ -7,6 +7,7 @@ use std::time::Duration;
 use metadata::{BrokerId, ClusterImage, ReplicaState};
 use mutants::Mutant;
 use tokio::time::sleep;
+use util::clock::until_tick;
 
 use super::maintenance::enforce_retention_and_unlink_now;
 use super::retired::{SpareLimit, delete_spare_logs};
@@ -90,7 +91,7 @@ impl SpaceMonitor {
     async fn limit_spare_logs(&self) {
         let strays = self.replicas.logs().strays();
         loop {
-            sleep(SPACE_CHECK_INTERVAL).await;
+            sleep(until_tick(SPACE_CHECK_INTERVAL)).await;
             let is_wanted = strays.take_space_request();
             let limit = if is_wanted { SpareLimit::Nothing } else { SpareLimit::FreeSpace };
             for directory in

@@ -11,6 +11,7 @@ use std::time::Duration;
 use metadata::{BrokerId, ClusterImage};
 use mutants::{Mutant, RecoveryPath};
 
+use super::duties::Duty;
 use super::{FollowerFetchTimes, ReplicaManager};
 use crate::blocking;
 use crate::clock::monotonic_ms;
@@ -72,9 +73,8 @@ impl StallMonitor {
         if mutants::active(Mutant::IgnoreStalledPeer) {
             return;
         }
-        let all = self.replicas.all_open();
-        let changed = all.iter().filter(|it| !it.is_flushed_and_checkpointed());
-        if changed.filter(|it| it.request_flush()).count() > 0 {
+        let changed = self.replicas.due(Duty::FlushAndCheckpoint);
+        if changed.iter().filter(|it| it.request_flush()).count() > 0 {
             mutants::mark_reached(RecoveryPath::FlushAfterStall);
         }
         // The high watermark proves to the election that the others' logs lack committed records.

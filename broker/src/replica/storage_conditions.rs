@@ -7,6 +7,7 @@ use conditions::{ConditionList, kinds};
 use strays::HaltedFollower;
 
 use super::ReplicaManager;
+use super::duties::Duty;
 
 /// May block on the lock of a replica.
 pub fn list_storage_conditions(replicas: &ReplicaManager, list: &mut ConditionList) {
@@ -30,7 +31,7 @@ pub fn list_storage_conditions(replicas: &ReplicaManager, list: &mut ConditionLi
             ),
         );
     }
-    for partition in replicas.all_open().iter() {
+    for partition in replicas.due(Duty::ReportEarlierStart) {
         if let Some(message) = partition.describe_records_missing_elsewhere() {
             list.add(kinds::REPLICA_LACKS_RECORDS, message);
         }

@@ -1,8 +1,10 @@
 //! Wakes delayed requests: producers wait for the high watermark, and readers for an offset to
 //! change.
 
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
 
 use tokio::sync::Notify;
 use util::locks;
@@ -62,18 +64,26 @@ impl ProduceCompletion {
 
 /// Wakes one reader (a fetch session or a long poll), and records which of its partitions changed.
 #[derive(Debug, Default)]
-pub struct ReaderSignal {
-    moved: Mutex<Vec<u32>>,
-    notify: Notify,
+pub struct ReaderSignal(Mutex<Changes>);
+
+#[derive(Debug, Default)]
+struct Changes {
+    moved: Vec<u32>,
+    is_woken: bool,
+    reader: Option<Waker>,
 }
 
 impl ReaderSignal {
     pub(super) fn mark_changed(&self, index: u32) {
-        locks::strict::lock(&self.moved).push(index);
+        locks::strict::lock(&self.0).moved.push(index);
     }
 
     pub(super) fn wake(&self) {
-        self.notify.notify_one();
+        let mut changes = locks::strict::lock(&self.0);
+        changes.is_woken = true;
+        let reader = changes.reader.take();
+        drop(changes);
+        reader.into_iter().for_each(Waker::wake);
     }
 
     /// Wakes the reader for a change in one of its partitions.
@@ -84,10 +94,30 @@ impl ReaderSignal {
 
     /// Returns the indexes of the partitions that changed since the last call.
     pub fn take_changed(&self) -> Vec<u32> {
-        std::mem::take(&mut *locks::strict::lock(&self.moved))
+        std::mem::take(&mut locks::strict::lock(&self.0).moved)
+    }
+
+    /// Like [`Self::take_changed`], for a reader that reads them next, and so needs no wake-up for
+    /// them.
+    pub(super) fn move_changed_into(&self, indexes: &mut Vec<u32>) {
+        let mut changes = locks::strict::lock(&self.0);
+        changes.is_woken = false;
+        indexes.append(&mut changes.moved);
     }
 
     pub async fn notified(&self) {
-        self.notify.notified().await;
+        poll_fn(|context| self.poll_woken(context)).await;
+    }
+
+    pub(super) fn poll_woken(&self, context: &Context<'_>) -> Poll<()> {
+        let mut changes = locks::strict::lock(&self.0);
+        if std::mem::take(&mut changes.is_woken) {
+            return Poll::Ready(());
+        }
+        match &mut changes.reader {
+            Some(reader) => reader.clone_from(context.waker()),
+            none => *none = Some(context.waker().clone()),
+        }
+        Poll::Pending
     }
 }

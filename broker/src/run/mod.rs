@@ -108,7 +108,12 @@ pub async fn run(
     // that it does not stall client requests.
     blocking::spawn_on_own_thread(
         "metadata",
-        MetadataApplier { broker: broker.clone(), fencing }.run(updates),
+        MetadataApplier {
+            broker: broker.clone(),
+            fencing,
+            checkpoint: assembly.checkpoint.clone(),
+        }
+        .run(updates),
     )
     .map_err(|error| fatal_error(format!("start the metadata thread: {error}")))?;
     tokio::spawn(coordinators::forward_leadership_changes(broker.clone(), leaderships));
@@ -204,6 +209,7 @@ async fn controlled_shutdown(broker: &Broker) {
         return;
     }
     tracing::info!("controlled shutdown");
+    recorder::record(recorder::Event::ShutdownRequested);
     broker.membership.intent.send_replace(RequestedState::ShutDown);
     let mut granted = broker.membership.may_shutdown.clone();
     if tokio::time::timeout(CONTROLLED_SHUTDOWN_TIMEOUT, granted.wait_for(|it| *it)).await.is_err()

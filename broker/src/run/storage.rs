@@ -73,7 +73,7 @@ impl Storage {
         let markers: Arc<[(PathBuf, RemovalDetector)]> = markers.collect();
         async move {
             loop {
-                tokio::time::sleep(RemovalDetector::CHECK_INTERVAL).await;
+                tokio::time::sleep(util::clock::until_tick(RemovalDetector::CHECK_INTERVAL)).await;
                 let (markers, health) = (markers.clone(), health.clone());
                 let checked = blocking::run(move || {
                     let working = markers.iter().enumerate().filter(|it| !health.has_failed(it.0));

@@ -72,6 +72,10 @@ pub(super) struct Connection {
     /// A request whose handling is postponed. Later requests are not dispatched until it proceeds.
     deferred: Option<PendingRequest>,
     in_flight: VecDeque<PendingRequest>,
+    /// Whether the oldest request, and the socket, were found not ready since the task was woken.
+    /// They wake it again, so asking twice is wasted.
+    is_front_pending: bool,
+    is_read_pending: bool,
     unsent: SendQueue,
     unsent_bytes: usize,
     /// If set, no more requests are read, and the connection closes once all responses are sent.
@@ -107,6 +111,8 @@ impl Connection {
             progress_check: None,
             deferred: None,
             in_flight: VecDeque::new(),
+            is_front_pending: false,
+            is_read_pending: false,
             unsent: SendQueue::default(),
             unsent_bytes: 0,
             closing: false,
@@ -150,7 +156,8 @@ impl Connection {
             }
             return Poll::Ready(Ok(()));
         }
-        for _ in 0..ROUNDS_BEFORE_YIELD {
+        (self.is_front_pending, self.is_read_pending) = (false, false);
+        for round in 0..ROUNDS_BEFORE_YIELD {
             let responded = self.poll_deferred(context) | self.poll_responses(context);
             let written = self.poll_write(context)?;
             if self.closing && self.in_flight.is_empty() && self.unsent_bytes == 0 {
@@ -158,12 +165,14 @@ impl Connection {
             }
             let dispatched = self.dispatch_buffered_requests(context)?;
             let read = self.poll_read(context)?;
-            if responded || written || dispatched || read {
-                self.last_active = Instant::now();
-            } else {
+            if !(responded || written || dispatched || read) {
+                if round > 0 {
+                    self.last_active = Instant::now();
+                }
                 return self.poll_idle(context);
             }
         }
+        self.last_active = Instant::now();
         // Yield, so that a busy client does not starve the other connections of this thread.
         context.waker().wake_by_ref();
         Poll::Pending
@@ -202,11 +211,14 @@ impl Connection {
     /// Moves completed responses to the send queue, in request order.
     fn poll_responses(&mut self, context: &mut Context<'_>) -> bool {
         let mut moved = false;
-        while self.has_send_capacity() {
+        while !self.is_front_pending && !self.in_flight.is_empty() && self.has_send_capacity() {
             let response = match self.in_flight.front_mut().map(|pending| &mut pending.reply) {
                 None => break,
                 Some(DispatchOutcome::Later(response)) => match response.as_mut().poll(context) {
-                    Poll::Pending => break,
+                    Poll::Pending => {
+                        self.is_front_pending = true;
+                        break;
+                    }
                     Poll::Ready(Some(response)) => Some(response),
                     Poll::Ready(None) => {
                         self.closing = true;
@@ -297,7 +309,9 @@ impl Connection {
         // Keep polling a pending memory reservation even while no request can be accepted.
         // Otherwise memory that was already granted would stay unused and unavailable to other
         // connections.
-        while (self.accepts_requests() && self.can_start_next()) || self.reservation.is_waiting() {
+        while !self.frames.is_empty()
+            && ((self.accepts_requests() && self.can_start_next()) || self.reservation.is_waiting())
+        {
             let Some(length) = self.frames.next_frame_length().map_err(invalid_data_error)? else {
                 break;
             };
@@ -325,7 +339,8 @@ impl Connection {
             self.progress_check = None;
             dispatched = true;
             if self.caller.authenticated_broker_id().is_some() && !self.in_flight.is_empty() {
-                self.caller.next_request.notify_one();
+                self.caller.on_next_request_arrived();
+                self.is_front_pending = false;
             }
             let requests = &self.broker.metrics.requests;
             let arrival =
@@ -336,7 +351,7 @@ impl Connection {
             };
             self.handshake.take_if(|_| self.session.is_authenticated());
             if self.in_flight.is_empty() && !is_produce {
-                reply = reply.poll_once(context);
+                self.is_front_pending = reply.poll_once(context).is_pending();
             }
             self.muted_until = self.caller.muted_until();
             self.enqueue(PendingRequest { arrival, reply, is_produce, _memory: memory });
@@ -369,19 +384,18 @@ impl Connection {
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
-        if !self.accepts_requests()
+        if self.is_read_pending
+            || !self.accepts_requests()
             || self.is_next_request_blocked()
             || self.reservation.is_waiting()
         {
             return Ok(false);
         }
-        match self.stream.poll_read_into(context, || self.frames.read_buffer())? {
-            Poll::Pending => Ok(false),
+        let read = self.frames.poll_fill(&mut self.stream, context)?;
+        self.is_read_pending = read.is_pending();
+        match read {
             Poll::Ready(0) => Err(io::ErrorKind::UnexpectedEof.into()),
-            Poll::Ready(bytes) => {
-                self.frames.record_read(bytes);
-                Ok(true)
-            }
+            read => Ok(read.is_ready()),
         }
     }
 

@@ -1,6 +1,11 @@
 //! Splits a byte stream into length-prefixed frames, with bounded memory.
 
+use std::cell::RefCell;
+use std::io;
+use std::task::{Context, Poll, ready};
+
 use bytes::{Buf, Bytes, BytesMut};
+use tls::Stream;
 
 use crate::limits::{READ_BYTES_MAX, READ_BYTES_MIN, SHARED_FRAME_BYTES};
 
@@ -10,6 +15,11 @@ use crate::limits::{READ_BYTES_MAX, READ_BYTES_MIN, SHARED_FRAME_BYTES};
 const DIRECT_FRAME_BYTES: usize = 64 << 10;
 /// How far to read past the end of a large request, to get the next one's length and API key.
 const LOOKAHEAD_BYTES: usize = 6;
+
+thread_local! {
+    /// Takes the reads of connections that have no buffer, which then allocate only what has arrived.
+    static FIRST_READ: RefCell<BytesMut> = RefCell::new(BytesMut::with_capacity(READ_BYTES_MIN));
+}
 
 /// Buffers the received bytes of a connection until they form a complete frame.
 #[derive(Debug)]
@@ -38,8 +48,35 @@ impl FrameBuffer {
         Self { buffer, large: None, read_bytes: READ_BYTES_MIN, frame_bytes_max }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.buffer.is_empty() && self.large.is_none()
+    }
+
+    /// Reads once from `stream`, and returns the number of bytes.
+    pub(super) fn poll_fill(
+        &mut self,
+        stream: &mut Stream,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        let bytes = if self.is_empty() && self.read_bytes == READ_BYTES_MIN {
+            FIRST_READ.with_borrow_mut(|first| {
+                first.clear();
+                let read = stream.poll_read_into(context, || first);
+                if !first.is_empty() {
+                    self.buffer = BytesMut::from(&first[..]);
+                }
+                read
+            })
+        } else {
+            stream.poll_read_into(context, || self.read_buffer())
+        };
+        let bytes = ready!(bytes)?;
+        self.record_read(bytes);
+        Poll::Ready(Ok(bytes))
+    }
+
     /// The buffer for the next read. Its spare capacity limits the size of that read.
-    pub(super) fn read_buffer(&mut self) -> &mut BytesMut {
+    fn read_buffer(&mut self) -> &mut BytesMut {
         match &mut self.large {
             Some((frame, length)) => {
                 // Grow with the bytes actually received, not with the declared length.
@@ -59,7 +96,7 @@ impl FrameBuffer {
 
     /// Records that a read returned `bytes`, and adjusts the read size: larger after a full read,
     /// smaller after a mostly empty one.
-    pub(super) fn record_read(&mut self, bytes: usize) {
+    fn record_read(&mut self, bytes: usize) {
         if bytes >= self.read_bytes {
             self.read_bytes = (self.read_bytes * 4).min(READ_BYTES_MAX);
         } else if bytes * 8 < self.read_bytes {
@@ -68,14 +105,11 @@ impl FrameBuffer {
     }
 
     /// The length of the next frame, once its length prefix has arrived.
-    pub(super) fn next_frame_length(&mut self) -> Result<Option<usize>, BadLength> {
+    pub(super) fn next_frame_length(&self) -> Result<Option<usize>, BadLength> {
         if let Some((_, length)) = &self.large {
             return Ok(Some(*length));
         }
-        let Some(prefix) = self.buffer.first_chunk::<4>() else {
-            self.free_buffer_if_idle();
-            return Ok(None);
-        };
+        let Some(prefix) = self.buffer.first_chunk::<4>() else { return Ok(None) };
         let announced = i32::from_be_bytes(*prefix);
         let max = self.frame_bytes_max;
         let length = usize::try_from(announced).ok().filter(|length| (1..=max).contains(length));
@@ -107,6 +141,12 @@ impl FrameBuffer {
             self.large = None;
             return Some(whole);
         }
+        if self.buffer.len() == 4 + length && self.read_bytes == READ_BYTES_MIN {
+            // An idle connection keeps no buffer.
+            let mut frame = std::mem::take(&mut self.buffer).freeze();
+            frame.advance(4);
+            return Some(frame);
+        }
         if self.buffer.len() >= 4 + length {
             self.buffer.advance(4);
             return Some(self.buffer.split_to(length).freeze());
@@ -120,13 +160,6 @@ impl FrameBuffer {
             self.large = Some((frame, length));
         }
         None
-    }
-
-    /// Frees the buffer of an idle connection.
-    fn free_buffer_if_idle(&mut self) {
-        if self.buffer.is_empty() && self.read_bytes == READ_BYTES_MIN {
-            self.buffer = BytesMut::new();
-        }
     }
 }
 

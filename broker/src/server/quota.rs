@@ -35,6 +35,8 @@ pub(super) struct ConnectionQuota {
     config: watch::Receiver<Arc<NetworkConfig>>,
     /// The number of file descriptors that all listeners together may use.
     descriptors: usize,
+    /// Learns the number of connections whenever it changes.
+    on_count: Box<dyn Fn(usize) + Send + Sync>,
     state: Mutex<ConnectionUsage>,
     released: Notify,
     warning: Once,
@@ -68,10 +70,16 @@ pub(super) enum Rejection {
 }
 
 impl ConnectionQuota {
-    pub(super) fn new(config: watch::Receiver<Arc<NetworkConfig>>, descriptors: usize) -> Self {
+    pub(super) fn new(
+        config: watch::Receiver<Arc<NetworkConfig>>,
+        descriptors: usize,
+        on_count: impl Fn(usize) + Send + Sync + 'static,
+    ) -> Self {
+        on_count(0);
         Self {
             config,
             descriptors,
+            on_count: Box::new(on_count),
             state: Mutex::default(),
             released: Notify::new(),
             warning: Once::new(),
@@ -153,6 +161,7 @@ impl ConnectionQuota {
             state.charge_rate(subject, rate.map(|it| it as f64), now, Duration::MAX)
         });
         subjects.iter().for_each(|subject| *state.counts.entry(subject.clone()).or_default() += 1);
+        (self.on_count)(state.count(&LimitScope::Broker));
         let pause = pauses.into_iter().flatten().max().unwrap_or_default();
         Ok(Some((Permit { quota: self.clone(), subjects, delay }, pause)))
     }
@@ -163,8 +172,12 @@ impl ConnectionQuota {
 }
 
 impl ConnectionUsage {
+    fn count(&self, subject: &LimitScope) -> usize {
+        self.counts.get(subject).copied().unwrap_or(0)
+    }
+
     fn is_full(&self, subject: &LimitScope, limit: Option<usize>) -> bool {
-        limit.is_some_and(|limit| self.counts.get(subject).copied().unwrap_or(0) >= limit)
+        limit.is_some_and(|limit| self.count(subject) >= limit)
     }
 
     /// Charges a new connection to a connection rate limit, and returns how long to delay the
@@ -200,6 +213,7 @@ impl Drop for Permit {
                 _ => drop(state.counts.remove(subject)),
             }
         }
+        (self.quota.on_count)(state.count(&LimitScope::Broker));
         self.quota.released.notify_waiters();
     }
 }

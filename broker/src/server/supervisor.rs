@@ -45,9 +45,13 @@ pub async fn serve(bound: Vec<BoundListener>, broker: Arc<Broker>) {
     }
     let shared = broker.clone();
     tokio::spawn(async move { shared.sessions.run_idle_expiry().await });
+    let (budget, replicas) = (FileDescriptorBudget::of_process(), broker.replicas.clone());
+    let lend_to_logs =
+        move |count| replicas.logs().set_spare_descriptors(budget.spare_files(count));
     let quota = Arc::new(ConnectionQuota::new(
         broker.network.subscribe(),
-        FileDescriptorBudget::of_process().connections,
+        budget.connections,
+        lend_to_logs,
     ));
     let mut supervisor =
         ListenerSupervisor { broker: broker.clone(), quota, bound, running: BTreeMap::new() };

@@ -188,7 +188,8 @@ pub(super) async fn read_log(
     let fetched = led.replica.fetch(&fetch, None, monotonic_ms())?;
     let Some(planned) = fetched.data else { return Ok((read, batches)) };
     let FetchedRecords { records, aborted } =
-        log_read::execute(planned, fetched.aborts, from, None)
+        log_read::LogRead { read: planned, aborts: fetched.aborts, from, zero_copy: None }
+            .execute()
             .await
             .ok_or_else(|| ReplicaError::Storage("the read has failed".into()))?
             .map_err(|error| led.replica.handle_read_error(from, &error))?;

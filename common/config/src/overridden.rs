@@ -101,7 +101,11 @@ impl Settings {
         };
         let keys = server_keys().filter(|it| it.usage == KeySupport::Used && !it.is_sensitive());
         let keys = keys.filter(|it| !STATIC_IN_JANUS.contains(&it.name));
-        let rankings = topic_keys().map(|it| synonyms(self, it)).chain(keys.map(own_layers));
+        // Brokers ask every few seconds, so rank only the keys that can have a warning.
+        let may_win = |name: &str| !by_dynamic || self.has_dynamic_value(name);
+        let of_topics = topic_keys().filter(|it| it.synonyms.iter().any(|name| may_win(name)));
+        let keys = keys.filter(|it| may_win(it.name));
+        let rankings = of_topics.map(|it| synonyms(self, it)).chain(keys.map(own_layers));
         let (mut warnings, mut reported) = (Vec::new(), BTreeSet::new());
         for ranking in rankings {
             let Some((winner, others)) = ranking.split_first() else { continue };

@@ -354,6 +354,10 @@ impl Settings {
         [broker, default, fixed, own].into_iter().flatten().collect()
     }
 
+    pub(crate) fn has_dynamic_value(&self, name: &str) -> bool {
+        self.dynamic_broker.contains_key(name) || self.dynamic_default.contains_key(name)
+    }
+
     fn value_and_source(&self, key: &'static Key) -> Option<(&str, Source)> {
         self.values_by_precedence(key).first().copied()
     }

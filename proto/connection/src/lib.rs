@@ -6,13 +6,16 @@
 mod login;
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use kafka::{Chunks, DecodeError, EncodeError, ErrorCode, Message, Request, Str};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 pub use login::SaslVersions;
 
@@ -54,6 +57,8 @@ pub struct Connection {
     correlation_id: i32,
     /// Oldest first.
     in_flight: VecDeque<InFlight>,
+    /// Serves all deadlines. Postponing a timer is much cheaper than setting a new one.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +86,15 @@ impl ResponseFrame {
 impl Connection {
     pub fn new(stream: tls::Stream, client_id: Str, response_bytes_max: usize) -> Self {
         let (received, in_flight) = (BytesMut::new(), VecDeque::new());
-        Self { stream, received, client_id, response_bytes_max, correlation_id: 0, in_flight }
+        Self {
+            stream,
+            received,
+            client_id,
+            response_bytes_max,
+            correlation_id: 0,
+            in_flight,
+            timer: None,
+        }
     }
 
     /// Sets the client id of the following requests.
@@ -124,8 +137,9 @@ impl Connection {
     pub async fn receive_frame(&mut self) -> Result<ResponseFrame, Error> {
         let InFlight { correlation_id, deadline, timeout } =
             *self.in_flight.front().ok_or(Error::NoRequest)?;
-        let bytes = timeout_at(deadline, self.read_frame()).await;
-        let bytes = bytes.map_err(|_| Error::TimedOut(timeout))??;
+        let read = pin!(read_frame(&mut self.stream, &mut self.received, self.response_bytes_max));
+        let bytes =
+            until(&mut self.timer, deadline, read).await.ok_or(Error::TimedOut(timeout))??;
         self.in_flight.pop_front();
         Ok(ResponseFrame { bytes, correlation_id })
     }
@@ -134,7 +148,7 @@ impl Connection {
         let now = Instant::now();
         // A timeout may come from the command line.
         let deadline = now.checked_add(timeout).unwrap_or(now + Duration::from_secs(1 << 30));
-        let write = async {
+        let write = pin!(async {
             let pieces = frame.0.iter().map(|it| it.in_memory().expect("a request is in memory"));
             let pieces = pieces.filter(|it| !it.is_empty());
             let mut slices = Vec::from_iter(pieces.map(|it| IoSlice::new(it)));
@@ -146,8 +160,8 @@ impl Connection {
                 }
             }
             self.stream.flush().await
-        };
-        timeout_at(deadline, write).await.map_err(|_| Error::TimedOut(timeout))??;
+        });
+        until(&mut self.timer, deadline, write).await.ok_or(Error::TimedOut(timeout))??;
         self.in_flight.push_back(InFlight {
             correlation_id: self.correlation_id,
             deadline,
@@ -155,28 +169,50 @@ impl Connection {
         });
         Ok(())
     }
+}
 
-    async fn read_frame(&mut self) -> Result<Bytes, Error> {
-        loop {
-            if let Some(prefix) = self.received.first_chunk::<4>() {
-                let length = u32::from_be_bytes(*prefix) as usize;
-                if length >> 16 == TLS_ALERT {
-                    return Err(Error::TlsRequired);
-                }
-                if length > self.response_bytes_max {
-                    return Err(Error::ResponseSize(length));
-                }
-                if self.received.len() >= 4 + length {
-                    self.received.advance(4);
-                    return Ok(self.received.split_to(length).freeze());
-                }
-                self.received.reserve(4 + length - self.received.len());
-            } else {
-                self.received.reserve(4 << 10);
+/// The result of `work`, or `None` if it is not ready at `deadline`.
+fn until<'a, T>(
+    timer: &'a mut Option<Pin<Box<Sleep>>>,
+    deadline: Instant,
+    mut work: Pin<&'a mut impl Future<Output = T>>,
+) -> impl Future<Output = Option<T>> {
+    poll_fn(move |context| {
+        if let Poll::Ready(result) = work.as_mut().poll(context) {
+            return Poll::Ready(Some(result));
+        }
+        let timer = timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        if timer.deadline() != deadline {
+            timer.as_mut().reset(deadline);
+        }
+        timer.as_mut().poll(context).map(|()| None)
+    })
+}
+
+async fn read_frame(
+    stream: &mut tls::Stream,
+    received: &mut BytesMut,
+    bytes_max: usize,
+) -> Result<Bytes, Error> {
+    loop {
+        if let Some(prefix) = received.first_chunk::<4>() {
+            let length = u32::from_be_bytes(*prefix) as usize;
+            if length >> 16 == TLS_ALERT {
+                return Err(Error::TlsRequired);
             }
-            if self.stream.read_buf(&mut self.received).await? == 0 {
-                return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+            if length > bytes_max {
+                return Err(Error::ResponseSize(length));
             }
+            if received.len() >= 4 + length {
+                received.advance(4);
+                return Ok(received.split_to(length).freeze());
+            }
+            received.reserve(4 + length - received.len());
+        } else {
+            received.reserve(4 << 10);
+        }
+        if stream.read_buf(received).await? == 0 {
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
     }
 }

@@ -195,7 +195,18 @@ impl Decoder {
     }
 
     /// Reads an unsigned varint of at most five bytes.
+    #[inline]
     pub fn unsigned_varint(&mut self) -> Result<u32> {
+        match self.frame[..self.end].get(self.position) {
+            Some(&byte @ ..0x80) => {
+                self.position += 1;
+                Ok(byte.into())
+            }
+            _ => self.long_unsigned_varint(),
+        }
+    }
+
+    fn long_unsigned_varint(&mut self) -> Result<u32> {
         let (value, length) = self.peek_varint(5)?;
         self.position += length;
         // Bits above the 32nd are dropped, as Kafka drops them.
@@ -225,15 +236,18 @@ impl Decoder {
     pub fn nullable_string(&mut self, flexible: bool) -> Result<Option<Str>> {
         let length = if flexible { self.compact_length()? } else { i64::from(self.i16()?) };
         let Some(length) = self.check_length(length)? else { return Ok(None) };
+        if length == 0 {
+            return Ok(Some(Str::new()));
+        }
         // As in Kafka, limit compact strings to the 32767 bytes of non-compact ones.
         if length > i16::MAX as usize {
             return Err(self.error(DecodeReason::InvalidLength(length as i64)));
         }
         self.count_elements(length / STRING_BYTES_PER_ELEMENT)?;
-        let bytes = self.take(length)?;
-        if let Ok(string) = Str::try_from(bytes.clone()) {
+        if let Ok(string) = Str::try_from(self.take(length)?) {
             return Ok(Some(string));
         }
+        let bytes = self.frame.slice(self.position - length..self.position);
         // Budget for the worst case, in which each byte becomes a three-byte U+FFFD.
         self.charge_memory(3 * bytes.len())?;
         self.count_elements(3 * length / STRING_BYTES_PER_ELEMENT)?;
@@ -302,8 +316,12 @@ impl Decoder {
     }
 
     /// The number of tagged fields that follow; each takes two bytes or more.
+    #[inline]
     pub fn tag_count(&mut self) -> Result<u32> {
         let count = self.unsigned_varint()?;
+        if count == 0 {
+            return Ok(0);
+        }
         self.ensure_remaining((count as usize).saturating_mul(2))?;
         self.count_elements(count as usize)?;
         Ok(count)
@@ -336,8 +354,16 @@ impl Decoder {
     }
 
     /// Skips all tagged fields, for a struct whose schema defines none.
+    #[inline]
     pub fn skip_tags(&mut self) -> Result<()> {
-        for _ in 0..self.tag_count()? {
+        match self.tag_count()? {
+            0 => Ok(()),
+            count => self.skip_counted_tags(count),
+        }
+    }
+
+    fn skip_counted_tags(&mut self, count: u32) -> Result<()> {
+        for _ in 0..count {
             let tag = self.begin_tag()?;
             self.skip_tag();
             self.end_tag(tag)?;
@@ -346,6 +372,7 @@ impl Decoder {
     }
 
     /// Reads the length of an array or byte field. Returns `None` if the field is null.
+    #[inline]
     fn collection_length(&mut self, flexible: bool) -> Result<Option<usize>> {
         let length = if flexible { self.compact_length()? } else { i64::from(self.i32()?) };
         self.check_length(length)

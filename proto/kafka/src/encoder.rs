@@ -3,7 +3,7 @@
 //! Everything except large record sets goes into one growing buffer. For a large record set, the
 //! encoder keeps a reference and its position, so that it reaches the socket without a copy.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use uuid::Uuid;
 
 use crate::{Chunks, Piece, Str};
@@ -48,7 +48,7 @@ type Result<T> = std::result::Result<T, EncodeError>;
 /// A frame that is being written.
 #[derive(Debug, Default)]
 pub struct Encoder {
-    head: BytesMut,
+    head: Vec<u8>,
     /// The record set buffers that were not copied, each with its insertion position in `head`.
     pieces: Vec<(usize, Piece)>,
     pieces_len: usize,
@@ -68,7 +68,7 @@ impl Encoder {
 
     /// Creates an encoder with `capacity` bytes for everything except large record sets.
     pub fn with_capacity(capacity: usize) -> Self {
-        Self { head: BytesMut::with_capacity(capacity), pieces: Vec::new(), pieces_len: 0 }
+        Self { head: Vec::with_capacity(capacity), pieces: Vec::new(), pieces_len: 0 }
     }
 
     /// How many bytes the frame has.
@@ -83,7 +83,10 @@ impl Encoder {
 
     /// Returns the encoded frame as a list of buffers, with large record sets as separate ones.
     pub fn finish(self) -> Chunks {
-        let head = self.head.freeze();
+        let head = Bytes::from(self.head);
+        if self.pieces.is_empty() && !head.is_empty() {
+            return Chunks::from(head);
+        }
         let mut chunks = Vec::with_capacity(2 * self.pieces.len() + 1);
         let mut start = 0;
         for (at, piece) in self.pieces {
@@ -140,9 +143,13 @@ impl Encoder {
     }
 
     /// Writes an unsigned varint of up to five bytes.
-    pub fn unsigned_varint(&mut self, value: u32) {
-        let (bytes, length) = varint_bytes(u64::from(value));
-        self.raw(&bytes[..length]);
+    #[inline]
+    pub fn unsigned_varint(&mut self, mut value: u32) {
+        while value >= 0x80 {
+            self.head.push(value as u8 | 0x80);
+            value >>= 7;
+        }
+        self.head.push(value as u8);
     }
 
     /// Writes a zigzag varint, as used in records.
@@ -293,6 +300,7 @@ impl Encoder {
         self.head[..4].copy_from_slice(&length.to_be_bytes());
     }
 
+    #[inline]
     fn collection_length(&mut self, length: usize, flexible: bool) -> Result<()> {
         let length = i32::try_from(length).map_err(|_| EncodeError::TooLong(length))?;
         if flexible {
@@ -311,6 +319,7 @@ impl Encoder {
         }
     }
 
+    #[inline]
     fn raw(&mut self, bytes: &[u8]) {
         self.head.extend_from_slice(bytes);
     }

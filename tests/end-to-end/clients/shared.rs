@@ -6,6 +6,7 @@ use crate::clients::groups;
 use crate::clients::kafka_tools;
 use crate::clients::libraries;
 use crate::protocol::batches;
+use crate::protocol::kept_sessions;
 use crate::protocol::response_fields;
 use crate::tools::command_line;
 use crate::tools::console;
@@ -35,6 +36,7 @@ fn commands_and_responses() {
             kafka_tools::the_cluster_the_quorum_and_the_versions_are_described,
             batches::invalid_batches_are_rejected,
             batches::a_rejected_first_batch_is_not_overtaken,
+            kept_sessions::a_kept_session_responds_like_a_new_connection,
             response_fields::responses_match_kafka,
         ]);
     });

@@ -5,6 +5,7 @@ mod consumer_groups;
 mod error_codes;
 mod follower_fetching;
 pub(crate) mod invalid_input;
+pub(crate) mod kept_sessions;
 mod propagation;
 pub(crate) mod response_fields;
 mod share_groups;

@@ -4,8 +4,6 @@
 //! DeleteRecords has ordered them. A follower stops serving such records at once, but deletes them
 //! only when its own retention agrees. If it becomes the leader first, it serves them again.
 
-use std::sync::atomic::Ordering;
-
 use metadata::BrokerId;
 use mutants::RecoveryPath;
 use partition_log::{Log, RemovalReason, StorageError};
@@ -131,10 +129,9 @@ impl Partition {
     }
 
     /// Describes the records that another replica lacks, although this one's retention keeps them.
-    /// Blocks, unless the replicas' logs start at the same offset.
+    /// Blocks.
     pub(crate) fn describe_records_missing_elsewhere(&self) -> Option<String> {
-        let state =
-            self.starts_earlier.load(Ordering::Relaxed).then(|| self.lock_keeping_idle())?;
+        let state = self.lock_keeping_idle();
         let ((broker, end), log) = (state.later_log_start()?, state.log.as_ref()?);
         let (id, start) = (&self.id, log.log_start_offset());
         let other = broker.map_or("the leader".into(), |it| format!("broker {it}"));

@@ -22,7 +22,6 @@ mod state;
 mod trace;
 
 use std::ops::RangeInclusive;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use metadata::{BrokerId, TopicPartition, Uuid};
@@ -40,8 +39,9 @@ pub use self::mirroring::Copied;
 pub use self::reading::{FetchResult, PartitionFetch, Reader};
 use self::state::{State, offline_error, perform_effect};
 
+use super::duties::{Duty, DutyFlags};
 use super::waiting::ReaderSignal;
-use super::{Disks, ReplicaError};
+use super::{Disks, ReplicaError, ReplicaKey};
 use crate::clock::monotonic_ms;
 use crate::logs::CheckpointOffsets;
 use crate::metrics::Traffic;
@@ -54,9 +54,7 @@ pub struct Partition {
     state: Mutex<State>,
     /// The offsets of this replica that were last written to the checkpoint files.
     checkpointed: Mutex<Option<CheckpointOffsets>>,
-    idle: IdleFlags,
-    /// Whether another replica's log started after this one's at the last checkpoint.
-    starts_earlier: AtomicBool,
+    duties: DutyFlags,
     /// Makes compaction, corruption repairs, and moves to another log directory mutually exclusive.
     /// A move requires that no segment is rewritten while it is copied.
     pub(crate) rewriting: tokio::sync::Mutex<()>,
@@ -65,15 +63,6 @@ pub struct Partition {
     pub(crate) syncing: tokio::sync::Mutex<()>,
     /// Notified when the log may no longer need a flush.
     flushed: Notify,
-}
-
-/// Flags that let the periodic ISR and disk checks skip this replica until it next changes. With
-/// 100,000 mostly idle replicas, checking each one every few seconds would dominate the broker's
-/// CPU use.
-#[derive(Default)]
-struct IdleFlags {
-    isr: AtomicBool,
-    disk: AtomicBool,
 }
 
 /// The result of an append on the leader.
@@ -144,20 +133,35 @@ impl Partition {
         traffic: Arc<Traffic>,
         disks: Arc<Disks>,
     ) -> Self {
+        let is_compacted = log.config().compact;
         let state = State::new(log, high_watermark, min_isr);
-        Self {
+        let partition = Self {
             id,
             topic_id,
             traffic,
             disks,
             state: Mutex::new(state),
             checkpointed: Mutex::default(),
-            idle: IdleFlags::default(),
-            starts_earlier: AtomicBool::new(false),
+            duties: DutyFlags::default(),
             rewriting: tokio::sync::Mutex::default(),
             syncing: tokio::sync::Mutex::default(),
             flushed: Notify::new(),
-        }
+        };
+        drop(partition.lock_and_clear_idle());
+        partition.set_duty(Duty::Compact, is_compacted);
+        partition
+    }
+
+    pub(crate) fn key(&self) -> ReplicaKey {
+        (self.topic_id, self.id.partition)
+    }
+
+    pub(super) fn has_duty(&self, duty: Duty) -> bool {
+        self.duties.has(duty)
+    }
+
+    fn set_duty(&self, duty: Duty, is_due: bool) {
+        self.duties.set(duty, is_due, self.key(), &self.disks.duties);
     }
 
     /// Attaches this replica's entry in the log directory's high watermark file, which preserves
@@ -197,17 +201,16 @@ impl Partition {
         Ok(())
     }
 
-    /// Locks the state for an operation that may change the replica, and clears [`IdleFlags`] so
-    /// that the periodic ISR and disk checks visit it again.
+    /// Locks the state for an operation that may change the replica, and makes the periodic ISR and
+    /// disk checks visit it again.
     fn lock_and_clear_idle(&self) -> MutexGuard<'_, State> {
         let state = self.lock_keeping_idle();
-        self.idle.isr.store(false, Ordering::Relaxed);
-        self.idle.disk.store(false, Ordering::Relaxed);
+        self.set_duty(Duty::CheckIsr, true);
+        self.set_duty(Duty::FlushAndCheckpoint, true);
         state
     }
 
-    /// Locks the state without clearing [`IdleFlags`], so the periodic ISR and disk checks keep
-    /// skipping an idle replica.
+    /// Locks the state, while the periodic ISR and disk checks keep skipping an idle replica.
     fn lock_keeping_idle(&self) -> MutexGuard<'_, State> {
         let state = self.state.try_lock().unwrap_or_else(|_| {
             self.disks.run_offloading_if_slow(|| locks::strict::lock(&self.state))
@@ -227,18 +230,8 @@ impl Partition {
         let proposed = state.replica.propose_isr(log_end_offset, peers);
         let idle = proposed == IsrProposalOutcome::Nothing
             && !state.replica.has_lagging_follower(log_end_offset);
-        self.idle.isr.store(idle, Ordering::Relaxed);
+        self.set_duty(Duty::CheckIsr, !idle);
         proposed
-    }
-
-    /// Whether ISR checks can skip this replica until it changes, provided that no broker stops
-    /// fetching.
-    pub fn can_skip_isr_check(&self) -> bool {
-        self.idle.isr.load(Ordering::Relaxed)
-    }
-
-    pub fn is_flushed_and_checkpointed(&self) -> bool {
-        self.idle.disk.load(Ordering::Relaxed)
     }
 
     /// Clears a pending ISR change that the controller has definitely rejected.
@@ -250,7 +243,7 @@ impl Partition {
     }
 
     pub fn subscribe(&self, signal: Arc<ReaderSignal>, index: u32, moves: WakeOn) -> usize {
-        self.lock_and_clear_idle().replica.subscribe(signal, index, moves)
+        self.lock_keeping_idle().replica.subscribe(signal, index, moves)
     }
 
     /// Waits until everything below `offset` is replicated, or this replica stops leading.
@@ -277,7 +270,7 @@ impl Partition {
     }
 
     pub fn unsubscribe(&self, key: usize) {
-        self.lock_and_clear_idle().replica.unsubscribe(key);
+        self.lock_keeping_idle().replica.unsubscribe(key);
     }
 
     /// This replica's log start offset, as it reports it to followers.
@@ -355,6 +348,19 @@ impl Partition {
         state.log.as_ref().map(|log| read(log, state.replica.high_watermark()))
     }
 
+    /// Fails if the file of recently appended records has been deleted or replaced.
+    pub(super) fn check_written_file(&self) -> Result<(), StorageError> {
+        let State { log: Some(log), file_checked_at, .. } = &mut *self.lock_keeping_idle() else {
+            return Ok(());
+        };
+        let is_unchanged =
+            std::mem::replace(file_checked_at, log.log_end_offset()) == log.log_end_offset();
+        match is_unchanged && log.is_fully_flushed() {
+            true => Ok(()),
+            false => log.check_active_file_not_replaced(),
+        }
+    }
+
     /// Returns the offsets to checkpoint, and remembers them as checkpointed. `None` if the log is
     /// gone, or if neither the offsets changed nor the log was truncated since the last checkpoint.
     pub(crate) fn take_checkpoint_update(&self) -> Option<CheckpointUpdate> {
@@ -364,9 +370,10 @@ impl Partition {
         let truncations = log.pending_checkpoint_correction();
         let has_changed = locks::strict::lock(&self.checkpointed).replace(now) != Some(now);
         let has_work = truncations.is_some() || has_changed || log.has_files_pending_unlink();
-        let idle = log.is_fully_flushed() && !has_work && !state.needs_flush();
-        self.idle.disk.store(idle, Ordering::Relaxed);
-        self.starts_earlier.store(state.later_log_start().is_some(), Ordering::Relaxed);
+        let is_checked = state.file_checked_at == log.log_end_offset();
+        let idle = log.is_fully_flushed() && is_checked && !has_work && !state.needs_flush();
+        self.set_duty(Duty::FlushAndCheckpoint, !idle);
+        self.set_duty(Duty::ReportEarlierStart, state.later_log_start().is_some());
         (has_changed || truncations.is_some())
             .then_some(CheckpointUpdate { checkpointed: now, truncations })
     }
@@ -468,6 +475,7 @@ impl Partition {
     pub fn configure(self: &Arc<Self>, config: LogConfig, min_isr: usize) {
         let mut state = self.lock_and_clear_idle();
         let Some(log) = &mut state.log else { return };
+        self.set_duty(Duty::Compact, config.compact);
         log.update_config(config);
         let log_end_offset = log.log_end_offset();
         state.force_flushes_if_at_risk(min_isr);

@@ -38,6 +38,8 @@ pub(super) struct State {
     /// The log start offset of this follower's leader, or 0. This log may start earlier.
     pub(super) leader_log_start_offset: i64,
     pub(super) corruption: CorruptionState,
+    /// The log end offset when the active segment's file was last known to be in place.
+    pub(super) file_checked_at: i64,
     /// Whether this replica is queued in the flusher or being synced.
     pub(super) is_flush_requested: bool,
     /// Whether the next flush must cover the whole log, for example because a peer has stalled.
@@ -73,6 +75,7 @@ impl State {
             leader_log_start_offset: 0,
             copied_past_purge: 0,
             corruption: CorruptionState::of(&log),
+            file_checked_at: log.log_end_offset(),
             log: Some(log),
             guard: TruncationGuard::default(),
             halt: None,
