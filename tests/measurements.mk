@@ -26,6 +26,12 @@ scale: build ## Measure up to 100,000 partitions
 	@deploy/setup/packages default-jre-headless zookeeper
 	$(CARGO_TARGET_DIR)/release/janus bench scale --out $(CARGO_TARGET_DIR)/scale.md
 
+# About ten minutes, on a busy machine too. FLAGS='--only failover' selects some.
+counts: build tools-clients ## Count the servers' instructions, system calls and wake-ups
+	@deploy/setup/packages strace valgrind
+	tests/setup/isolate $(PYTHON_HOME)/bin/python -B tests/benchmarks/counts.py $(CARGO_TARGET_DIR)/release \
+	    $(CARGO_TARGET_DIR)/profiles $(FLAGS)
+
 # How long clients wait when something breaks: 20 faults of each kind, in each mode.
 gaps: UNDER_TEST = $(CARGO_TARGET_DIR)/release
 gaps: build tools-test ## Measure how long clients wait during faults

@@ -84,7 +84,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "admin-client critical-path fault-injection health kafka local-cluster mirror records",
     ),
     ("demo", "admin-client history lab"),
-    ("bench", "admin-client deployment health kafka lab local-cluster records"),
+    ("bench", "admin-client config deployment health kafka lab local-cluster records"),
     (
         "janus",
         "admin-client adopt application-history backup bench config console critical-path demo deployment \

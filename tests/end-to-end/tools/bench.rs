@@ -4,9 +4,9 @@ use serde_json::Value;
 use tests::{Mode, janus};
 
 #[test]
-#[ignore = "starts nine clusters"]
+#[ignore = "starts ten clusters"]
 fn soak_the_disk_hang_and_growth_benchmarks_report_results() {
-    let scenarios = "catch-up flush after-bulk-load hang growth";
+    let scenarios = "catch-up flush after-bulk-load hang growth neighbor wide-fetch";
     let text =
         janus(&format!("bench run {scenarios} --quick --peer none -o json")).run_successfully();
     let report: Value = serde_json::from_str(&text).unwrap();
@@ -15,7 +15,7 @@ fn soak_the_disk_hang_and_growth_benchmarks_report_results() {
     let measured = rows.iter().filter(|row| row["janus"][0].is_f64());
     let names: std::collections::BTreeSet<_> =
         measured.map(|row| row["scenario"].as_str()).collect();
-    assert_eq!(names.len(), 8, "{names:?}");
+    assert_eq!(names.len(), 11, "{names:?}");
 }
 
 #[test]
@@ -43,6 +43,12 @@ fn a_quick_run_measures_and_leaves_nothing_behind() {
             let figure = row.and_then(|row| row["janus"][0].as_f64());
             assert!(figure.is_some_and(|figure| figure > 0.0), "{scenario} {metric}: {row:?}");
         }
+        let settings = report["settings"].to_string();
+        assert!(settings.contains("janus.fetch.check.expiration.ms=600000"), "{settings}");
+        assert!(
+            !settings.contains("flush.at.min.isr") && !settings.contains("secret"),
+            "{settings}"
+        );
         let left: Vec<_> = std::fs::read_dir(temporary.path()).unwrap().collect();
         assert!(left.is_empty(), "{left:?}");
     }

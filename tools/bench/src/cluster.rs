@@ -25,7 +25,7 @@ pub trait Cluster: Send {
     /// The display name, with the version or mode.
     fn name(&self) -> String;
 
-    /// Settings that differ from the defaults, as `key=value`.
+    /// The settings that the servers have run with so far, as `key=value`.
     fn settings(&self) -> Vec<String>;
 
     /// Gives access to the extra controls that Janus-only scenarios need. `None` for Apache Kafka.
@@ -83,9 +83,9 @@ pub trait AdjustableCluster: Cluster {
     /// Starts a new cluster with these extra server settings, and waits until it serves requests.
     async fn start_with_settings(&mut self, settings: &[(&str, &str)]) -> Result<()>;
 
-    /// Starts a new cluster whose brokers take `delay_ms` longer for each sync, and waits until it
+    /// Starts a new cluster whose brokers' disks have a fault, such as `slow-sync 2`, and waits until it
     /// serves.
-    async fn start_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()>;
+    async fn start_with_disk_fault(&mut self, fault: &str) -> Result<()>;
 
     /// Sends SIGSTOP to the broker that comes last in the bootstrap list.
     async fn pause_last_broker(&mut self) -> Result<()>;

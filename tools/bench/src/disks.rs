@@ -83,7 +83,7 @@ pub(crate) async fn measure_slow_syncs(
     janus: &mut dyn AdjustableCluster,
     sizes: WorkloadSizes,
 ) -> Result<Measurement> {
-    janus.start_with_slow_syncs(SYNC_DELAY_MS).await?;
+    janus.start_with_disk_fault(&format!("slow-sync {SYNC_DELAY_MS}")).await?;
     let (bootstrap, servers) = (janus.bootstrap()?, janus.servers()?);
     let synced = LoadSpec {
         partitions: SYNCED_PARTITIONS,

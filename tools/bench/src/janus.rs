@@ -1,6 +1,7 @@
 //! The Janus cluster to benchmark, in ZooKeeper or raft mode. It is a local cluster like the one
-//! that `janus up` creates, but with Kafka's default settings.
+//! that `janus up` creates, but with the servers' built-in defaults, which are Kafka's.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
@@ -11,18 +12,7 @@ use lab::system::{JanusCluster, Signal, SystemUnderTest};
 use local_cluster::{StartResult, UpOptions, find_binaries_directory};
 
 use crate::cluster::{AdjustableCluster, Cluster, signal_all};
-use crate::machine::Machine;
 use crate::probe;
-
-/// Kafka's defaults for the settings that `janus up` tunes for a single-machine cluster.
-pub const KAFKAS_DEFAULTS: [(&str, &str); 6] = [
-    ("broker.session.timeout.ms", "9000"),
-    ("broker.heartbeat.interval.ms", "2000"),
-    ("controller.quorum.election.timeout.ms", "1000"),
-    ("group.initial.rebalance.delay.ms", "3000"),
-    ("default.replication.factor", "1"),
-    ("min.insync.replicas", "1"),
-];
 
 /// The setting that lets a broker send checked records without a copy.
 pub(crate) const CHECK_EXPIRATION: &str = "janus.fetch.check.expiration.ms";
@@ -36,6 +26,8 @@ pub struct Janus {
     /// Whether the user has set `num.network.threads`. If so, `launch_tuned` does not override it.
     has_custom_threads: bool,
     security: Option<SecurityFiles>,
+    /// What the servers' files have had, apart from the settings of single scenarios.
+    read_settings: BTreeSet<String>,
     /// The launched cluster, and the reservation of its ports.
     running: Option<(Arc<JanusCluster>, StartResult)>,
 }
@@ -48,16 +40,18 @@ impl Janus {
         security: Option<SecurityFiles>,
     ) -> Result<Self> {
         find_binaries_directory()?;
-        let defaults = KAFKAS_DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned()));
-        // Use the broker's default of one network thread per core. `janus up` would divide the
-        // cores among the brokers.
-        let threads = ("num.network.threads".to_owned(), Machine::current().cores.to_string());
-        let has_custom_threads = settings.iter().any(|it| it.0 == threads.0);
+        let has_custom_threads = settings.iter().any(|it| it.0 == "num.network.threads");
         // Read as a new deployment does.
         let reads = (CHECK_EXPIRATION.to_owned(), "600000".to_owned());
-        let settings =
-            defaults.into_iter().chain([threads, reads]).chain(settings.iter().cloned()).collect();
-        Ok(Self { mode, settings, has_custom_threads, security, running: None })
+        let settings = [reads].into_iter().chain(settings.iter().cloned()).collect();
+        Ok(Self {
+            mode,
+            settings,
+            has_custom_threads,
+            security,
+            read_settings: BTreeSet::new(),
+            running: None,
+        })
     }
 
     fn brokers(&self) -> Result<Vec<ServerId>> {
@@ -65,10 +59,34 @@ impl Janus {
     }
 
     async fn launch_with(&mut self, options: UpOptions, disk_faults: bool) -> Result<()> {
+        let of_scenario = options.set[self.settings.len()..].to_vec();
         let cluster = Arc::new(JanusCluster::with_options(options, disk_faults)?);
         match cluster.launch().await {
             Ok(started) => self.running = Some((cluster, started)),
             Err(error) => return cluster.tear_down().await.and(Err(error)),
+        }
+        self.read_settings_of_servers(&of_scenario)
+    }
+
+    fn read_settings_of_servers(&mut self, of_scenario: &[(String, String)]) -> Result<()> {
+        let system = self.system()?;
+        for id in system.server_ids().into_iter().filter(|it| it.role != Role::ZooKeeper) {
+            let log = system.output_file(id).context("a server has no directory")?;
+            let path = log.with_file_name("server.properties");
+            let text = std::fs::read_to_string(&path)
+                .with_context(|| format!("cannot read {}", path.display()))?;
+            let is_reported = |line: &&str| {
+                line.split_once('=').is_some_and(|(key, value)| {
+                    let is_place =
+                        ["/", "127.0.0.1", "localhost"].iter().any(|it| value.contains(it));
+                    let is_secret = config::server_key(key).is_none_or(|it| it.is_sensitive());
+                    !is_place
+                        && !is_secret
+                        && key != "node.id"
+                        && of_scenario.iter().all(|it| it.0 != key)
+                })
+            };
+            self.read_settings.extend(text.lines().filter(is_reported).map(str::to_owned));
         }
         Ok(())
     }
@@ -80,6 +98,7 @@ impl Janus {
             port: Some(0),
             set: self.settings.iter().cloned().chain(further).collect(),
             security: self.security.clone(),
+            has_built_in_defaults: true,
             ..Default::default()
         }
     }
@@ -92,7 +111,7 @@ impl Cluster for Janus {
     }
 
     fn settings(&self) -> Vec<String> {
-        self.settings.iter().map(|(key, value)| format!("{key}={value}")).collect()
+        self.read_settings.iter().cloned().collect()
     }
 
     fn as_adjustable(&mut self) -> Option<&mut dyn AdjustableCluster> {
@@ -147,12 +166,12 @@ impl AdjustableCluster for Janus {
         probe::wait_until_serving(&self.bootstrap()?).await
     }
 
-    async fn start_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()> {
+    async fn start_with_disk_fault(&mut self, fault: &str) -> Result<()> {
         self.create_empty().await?;
         self.launch_with(self.up_options_with(&[]), true).await?;
         let cluster = self.system()?;
         for disk in self.brokers()?.into_iter().filter_map(|id| cluster.faulty_disk(id)) {
-            std::fs::write(&disk.trouble, format!("slow-sync {delay_ms}"))
+            std::fs::write(&disk.trouble, fault)
                 .with_context(|| format!("cannot write {}", disk.trouble.display()))?;
         }
         probe::wait_until_serving(&self.bootstrap()?).await

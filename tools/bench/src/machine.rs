@@ -138,6 +138,16 @@ pub(crate) fn servers_and_zookeeper_memory_mb(servers: &[ServerProcess]) -> Resu
     Ok((ours, zookeeper))
 }
 
+/// How often the threads of brokers and controllers have gone to sleep.
+pub(crate) fn wake_ups(servers: &[ServerProcess]) -> Result<u64> {
+    let ours = servers.iter().filter(|it| it.role != Role::ZooKeeper);
+    ours.map(|it| {
+        procinfo::sleeps(it.pid)
+            .with_context(|| format!("cannot read the threads of process {}", it.pid))
+    })
+    .sum()
+}
+
 /// The resolution of CPU time measurements.
 pub(crate) fn tick_s() -> f64 {
     1.0 / ticks_per_second()

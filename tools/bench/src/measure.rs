@@ -8,10 +8,13 @@ use tokio::time::sleep;
 
 use crate::cluster::{Cluster, ServerProcess};
 use crate::load::{LoadResult, LoadSpec};
-use crate::machine::{CpuMeter, servers_and_zookeeper_memory_mb, tick_s};
+use crate::machine::{CpuMeter, servers_and_zookeeper_memory_mb, tick_s, wake_ups};
 use crate::scenario::{Compression, Metric, MetricValues, Scenario};
 use crate::workload::{Measurement, WorkloadSizes, load_of};
-use crate::{commits, disks, floor, growth, hang, load, probe, queues, replay, transactional_ids};
+use crate::{
+    commits, disks, floor, growth, hang, load, neighbor, probe, queues, replay, transactional_ids,
+    wide_fetch,
+};
 
 /// Measures one scenario. The cluster must be running, unless the scenario starts a new one.
 pub(crate) async fn measure(
@@ -30,11 +33,15 @@ pub(crate) async fn measure(
             cluster.kill_and_delete_data().await?;
             measured
         }
-        Scenario::FlushSlowDisk | Scenario::Hang | Scenario::Growth(_) => {
+        Scenario::FlushSlowDisk
+        | Scenario::NeighborSlowDisk
+        | Scenario::Hang
+        | Scenario::Growth(_) => {
             let janus = cluster.as_adjustable().context("only Janus runs this scenario")?;
             let measured = match scenario {
                 Scenario::Growth(dimension) => growth::measure(janus, dimension, sizes).await,
                 Scenario::Hang => hang::measure_write_stall(janus).await,
+                Scenario::NeighborSlowDisk => neighbor::measure_slow_disk(janus).await,
                 _ => disks::measure_slow_syncs(janus, sizes).await,
             };
             cluster.kill_and_delete_data().await?;
@@ -46,6 +53,8 @@ pub(crate) async fn measure(
         Scenario::AfterBulkLoad => disks::measure_after_bulk_load(cluster, sizes).await,
         Scenario::TransactionThroughput => measure_transaction_throughput(cluster, sizes).await,
         Scenario::MetadataCommits => commits::measure(cluster, sizes).await,
+        Scenario::Neighbor => neighbor::measure_gzip(cluster).await,
+        Scenario::WideFetch => wide_fetch::measure(cluster, sizes).await,
         Scenario::Idle => measure_idle(cluster.servers()?, sizes).await,
         Scenario::Partitions => {
             let (bootstrap, servers) = (cluster.bootstrap()?, cluster.servers()?);
@@ -286,9 +295,9 @@ async fn measure_idle(servers: Vec<ServerProcess>, sizes: WorkloadSizes) -> Resu
     sleep(Duration::from_secs(sizes.quiet_s)).await;
     let (memory, zookeeper_memory) = servers_and_zookeeper_memory_mb(&servers)?;
     let zookeeper = servers.iter().any(|server| server.role == Role::ZooKeeper);
-    let meter = CpuMeter::start(servers)?;
+    let (meter, earlier_wake_ups) = (CpuMeter::start(servers.clone())?, wake_ups(&servers)?);
     sleep(Duration::from_secs(sizes.idle_s)).await;
-    let usage = meter.read()?;
+    let (usage, wake_ups) = (meter.read()?, wake_ups(&servers)?.saturating_sub(earlier_wake_ups));
     // Round up to one tick, the resolution of CPU time, so that no ratio divides by zero.
     let percent = |seconds: f64| seconds.max(tick_s()) / usage.wall_s * 100.0;
     let mut values = vec![
@@ -297,6 +306,7 @@ async fn measure_idle(servers: Vec<ServerProcess>, sizes: WorkloadSizes) -> Resu
             Metric::lower_is_better("CPU without work", "% of a core").with_required_ratio(10.0),
             percent(usage.servers_s),
         ),
+        (Metric::lower_is_better("wake-ups", "/s"), wake_ups as f64 / usage.wall_s),
     ];
     if zookeeper {
         values.push((Metric::lower_is_better("ZooKeeper memory", "MB"), zookeeper_memory));

@@ -194,6 +194,7 @@ pub(crate) fn one_record_load(partitions: i32) -> LoadSpec {
     LoadSpec {
         value_bytes: 100,
         partitions,
+        idle_partitions: 0,
         compression: Compression::Plain,
         pace: SendRate::FlatOut,
         batching: Batching::Latency,

@@ -51,6 +51,9 @@ pub(crate) struct ScaleResult {
     new_leaders_s: f64,
     /// The shortest and the longest of the times whose median is `new_leaders_s`.
     new_leaders_range_s: [f64; 2],
+    /// The time until the killed broker has also left every ISR, so that `acks=all` resumes everywhere.
+    /// The median of [`KILLS`] runs.
+    shrunk_isrs_s: f64,
     /// The median CPU time of the ZooKeeper servers during a leader failover. `None` in raft mode.
     zookeeper_failover_cpu_s: Option<f64>,
     /// The time from restarting the killed broker until every ISR is full. The median of [`KILLS`]
@@ -156,6 +159,7 @@ async fn measure_cluster_at_scale(
 
     let (mut new_leaders_s, mut zookeeper_s, mut full_isrs_s) =
         (Vec::new(), Vec::new(), Vec::new());
+    let mut shrunk_isrs_s = Vec::new();
     for _ in 0..KILLS {
         // Move leadership back to the restarted broker, or killing it again would cause no
         // failover.
@@ -167,13 +171,23 @@ async fn measure_cluster_at_scale(
         cluster.kill(KILLED).await?;
         let living =
             |it: &MetadataResponsePartition| it.leader_id >= 0 && it.leader_id != KILLED.id;
-        let led_s = seconds_until_partitions_match(
+        let is_shrunk = |it: &MetadataResponsePartition| !it.isr_nodes.contains(&KILLED.id);
+        // The check of all topics would slow down the rest of the failover.
+        let last = topic_name(TOPICS - 1);
+        let led_s = seconds_until_topic_matches(
             cluster,
+            &last,
             clock,
             "a partition has no live leader",
-            living,
+            &living,
         )
         .await?;
+        let shrunk_s =
+            seconds_until_partitions_match(cluster, clock, "an ISR has the killed broker", |it| {
+                living(it) && is_shrunk(it)
+            })
+            .await?;
+        shrunk_isrs_s.push(shrunk_s);
         zookeeper_s.push(meter.read()?.zookeeper_s);
 
         let clock = Instant::now();
@@ -182,7 +196,9 @@ async fn measure_cluster_at_scale(
         let full_s =
             seconds_until_partitions_match(cluster, clock, "a partition is under-replicated", full)
                 .await?;
-        on_progress(&format!("  leader failover in {led_s:.2} s, ISR recovery in {full_s:.1} s"));
+        on_progress(&format!(
+            "  leader failover in {led_s:.2} s, acks=all in {shrunk_s:.2} s, ISR recovery in {full_s:.1} s"
+        ));
         new_leaders_s.push(led_s);
         full_isrs_s.push(full_s);
     }
@@ -209,6 +225,7 @@ async fn measure_cluster_at_scale(
             new_leaders_s.iter().copied().fold(f64::INFINITY, f64::min),
             max_or_zero(&new_leaders_s),
         ],
+        shrunk_isrs_s: median(&shrunk_isrs_s).unwrap_or_default(),
         zookeeper_failover_cpu_s: median(&zookeeper_s).filter(|_| has_ensemble),
         full_isrs_s: median(&full_isrs_s).unwrap_or_default(),
         freezes_ms,
@@ -248,29 +265,13 @@ async fn seconds_until_partitions_match(
     otherwise: &str,
     wanted: impl Fn(&MetadataResponsePartition) -> bool,
 ) -> Result<f64> {
-    let state = cluster.state()?;
-    let brokers = state.of_role(Role::Broker).filter(|broker| broker.is_alive());
-    let endpoints: Vec<String> = brokers.map(|broker| broker.endpoint()).collect();
     let all: Vec<String> = (0..TOPICS).map(topic_name).collect();
     let mut late = topic_name(TOPICS - 1);
     loop {
-        for endpoint in &endpoints {
-            while fetch_last_unmatched_topic(endpoint, slice::from_ref(&late), &wanted)
-                .await
-                .is_some()
-            {
-                if since.elapsed() >= LIMIT {
-                    bail!(
-                        "timed out after {} s: {endpoint} reports that {otherwise}",
-                        LIMIT.as_secs()
-                    );
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        }
-        let right_after_s = since.elapsed().as_secs_f64();
+        let right_after_s =
+            seconds_until_topic_matches(cluster, &late, since, otherwise, &wanted).await?;
         let mut wrong = None;
-        for endpoint in &endpoints {
+        for endpoint in &live_brokers(cluster)? {
             wrong = wrong.or(fetch_last_unmatched_topic(endpoint, &all, &wanted).await);
         }
         match wrong {
@@ -278,6 +279,34 @@ async fn seconds_until_partitions_match(
             None => return Ok(right_after_s),
         }
     }
+}
+
+async fn seconds_until_topic_matches(
+    cluster: &LocalCluster,
+    topic: &String,
+    since: Instant,
+    otherwise: &str,
+    wanted: &impl Fn(&MetadataResponsePartition) -> bool,
+) -> Result<f64> {
+    for endpoint in live_brokers(cluster)? {
+        while fetch_last_unmatched_topic(&endpoint, slice::from_ref(topic), wanted).await.is_some()
+        {
+            if since.elapsed() >= LIMIT {
+                bail!("timed out after {} s: {endpoint} reports that {otherwise}", LIMIT.as_secs());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+    Ok(since.elapsed().as_secs_f64())
+}
+
+fn live_brokers(cluster: &LocalCluster) -> Result<Vec<String>> {
+    Ok(cluster
+        .state()?
+        .of_role(Role::Broker)
+        .filter(|it| it.is_alive())
+        .map(|it| it.endpoint())
+        .collect())
 }
 
 /// Asks one broker for metadata, and returns the last of `topics` whose partitions do not all
@@ -311,19 +340,20 @@ impl fmt::Display for ScaleReport {
             "Measured with `janus bench scale` on {}. The cluster has three brokers and three \
              controllers with the defaults of `janus up`, and {TOPICS} topics with replication \
              factor {REPLICATION_FACTOR}. Leader failover and ISR recovery are medians of {KILLS} \
-             broker kills. The range and ZooKeeper's CPU time are those of the leader failover.\n",
+             broker kills. The range is that of the leader failover. acks=all resumes everywhere once the broker \
+             has left every ISR, and ZooKeeper's CPU time counts until then.\n",
             self.machine
         )?;
         writeln!(
             f,
             "## Times\n\n| partitions | mode | creation, s | controller failover, s | leader failover, s | \
-             range, s | ZooKeeper CPU, s | ISR recovery, s | mode switch pause, ms | \
-             switch back pause, ms |\n|---:|---|---:|---:|---:|---:|---:|---:|---:|---:|"
+             range, s | acks=all, s | ZooKeeper CPU, s | ISR recovery, s | mode switch pause, ms | \
+             switch back pause, ms |\n|---:|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|"
         )?;
         for row in &self.rows {
             writeln!(
                 f,
-                "| {} | {} | {:.1} | {:.2} | {:.2} | {:.2}-{:.2} | {} | {:.1} | {} | {} |",
+                "| {} | {} | {:.1} | {:.2} | {:.2} | {:.2}-{:.2} | {:.2} | {} | {:.1} | {} | {} |",
                 row.partitions,
                 row.mode,
                 row.created_s,
@@ -331,6 +361,7 @@ impl fmt::Display for ScaleReport {
                 row.new_leaders_s,
                 row.new_leaders_range_s[0],
                 row.new_leaders_range_s[1],
+                row.shrunk_isrs_s,
                 row.zookeeper_failover_cpu_s.map_or("-".into(), |it| format!("{it:.2}")),
                 row.full_isrs_s,
                 row.freezes_ms[0],

@@ -149,6 +149,12 @@ pub enum Scenario {
     MetadataCommits,
     /// Measures the cost of creating a topic with 1,000 partitions.
     Partitions,
+    /// Whether a small request overtakes a long one on another connection.
+    Neighbor,
+    /// The same, if a slow disk makes the other request long.
+    NeighborSlowDisk,
+    /// The cost of a record for a consumer that also names many idle partitions in every request.
+    WideFetch,
     /// Sends pre-encoded requests, which cost the client almost no CPU time, to servers that run on
     /// separate cores.
     Replay(PreEncodedWorkload),
@@ -156,7 +162,7 @@ pub enum Scenario {
 
 impl Scenario {
     /// All scenarios, in report order.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 38] = [
         Self::ColdStart,
         Self::Idle,
         Self::Throughput(Compression::Plain),
@@ -184,6 +190,9 @@ impl Scenario {
         Self::Queue(QueueWorkload::Groups),
         Self::Queue(QueueWorkload::Locks),
         Self::MetadataCommits,
+        Self::Neighbor,
+        Self::NeighborSlowDisk,
+        Self::WideFetch,
         Self::Partitions,
         Self::Replay(PreEncodedWorkload::CatchUp(ReadChecks::Remembered)),
         Self::Replay(PreEncodedWorkload::CatchUp(ReadChecks::Expired)),
@@ -204,8 +213,10 @@ impl Scenario {
     /// Whether this scenario is run during the warm-up. That is true of those that put a distinct
     /// kind of load on a running cluster.
     pub(crate) fn runs_in_warm_up(self) -> bool {
-        !matches!(self, Self::Idle | Self::AfterBulkLoad | Self::Replay(_))
-            && !self.needs_new_cluster()
+        !matches!(
+            self,
+            Self::Idle | Self::AfterBulkLoad | Self::Neighbor | Self::WideFetch | Self::Replay(_)
+        ) && !self.needs_new_cluster()
     }
 
     /// Whether the scenario starts and stops its own cluster.
@@ -216,7 +227,7 @@ impl Scenario {
     /// Whether only Janus runs the scenario, against absolute targets. Kafka is left out because
     /// its newly started JVM would not be warm.
     pub(crate) fn is_janus_only(self) -> bool {
-        matches!(self, Self::FlushSlowDisk | Self::Hang | Self::Growth(_))
+        matches!(self, Self::FlushSlowDisk | Self::NeighborSlowDisk | Self::Hang | Self::Growth(_))
     }
 
     /// Whether the scenario leaves an internal topic behind that other scenarios do not need.
@@ -237,7 +248,7 @@ impl Scenario {
                 "time from startup to the first acknowledged record, then idle memory and CPU"
                     .to_owned()
             }
-            Self::Idle => "idle memory and CPU after the preceding workloads".to_owned(),
+            Self::Idle => "idle memory, CPU and wake-ups after the preceding workloads".to_owned(),
             Self::Throughput(compression) => format!(
                 "maximum throughput, server CPU per GB and memory for 1 GB of 1 KiB records \
                  ({compression}) with one consumer"
@@ -286,6 +297,13 @@ impl Scenario {
                 "latency of one client's changes of a topic's settings, and the rate of 16 clients"
                     .to_owned()
             }
+            Self::Neighbor => "how often a small request overtakes a gzip request on another connection".to_owned(),
+            Self::NeighborSlowDisk => {
+                "how often a small request overtakes a write that takes 20 ms (Janus only)".to_owned()
+            }
+            Self::WideFetch => {
+                "server CPU per record if librdkafka also reads 1,000 idle partitions of each broker".to_owned()
+            }
             Self::Partitions => {
                 "time to create a topic with 1,000 partitions and write a record to each".to_owned()
             }
@@ -312,6 +330,9 @@ impl fmt::Display for Scenario {
             Self::TransactionRate => f.write_str("transactions-rate"),
             Self::TransactionalIds => f.write_str("transactions-ids"),
             Self::MetadataCommits => f.write_str("metadata-commits"),
+            Self::Neighbor => f.write_str("neighbor-gzip"),
+            Self::NeighborSlowDisk => f.write_str("neighbor-slow-disk"),
+            Self::WideFetch => f.write_str("wide-fetch"),
             Self::Partitions => f.write_str("partitions"),
             Self::Queue(it) => write!(f, "queue-{}", it.name_and_description().0),
             Self::Replay(it) => write!(f, "replay-{}", it.name_and_description().0),

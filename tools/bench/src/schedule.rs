@@ -86,7 +86,7 @@ pub async fn run(
     let commit = git_commit();
     let temporary = std::env::temp_dir();
     let before = MachineCalibration::measure(&temporary)?;
-    let settings = settings_for_report(janus, peer.as_deref());
+    let settings = client_settings();
     let names = (janus.name(), peer.as_ref().map(|peer| peer.name()));
 
     // List Janus first. Clusters warm up in reverse order, so Janus warms up last and starts the
@@ -120,6 +120,7 @@ pub async fn run(
     }
     done?;
 
+    run.settings.extend(run.subjects.iter().map(|it| (it.cluster.name(), it.cluster.settings())));
     let after = MachineCalibration::measure(&temporary)?;
     let mut remarks = Vec::new();
     if is_secure {
@@ -333,11 +334,8 @@ async fn resume_and_warm_up(subject: &mut BenchmarkedCluster<'_>) -> Result<()> 
     measure::warm_up_after_pause(subject.cluster).await
 }
 
-/// The settings needed to reproduce the run.
-fn settings_for_report(
-    janus: &dyn Cluster,
-    peer: Option<&dyn Cluster>,
-) -> Vec<(String, Vec<String>)> {
+/// The settings of the topics, the clients and single scenarios.
+fn client_settings() -> Vec<(String, Vec<String>)> {
     let pairs = |settings: lab::client::Settings| -> Vec<String> {
         settings.iter().map(|(key, value)| format!("{key}={value}")).collect()
     };
@@ -348,7 +346,7 @@ fn settings_for_report(
     let mut topics = vec!["16 partitions".to_owned(), "3 replicas".to_owned()];
     topics.extend(probe::TOPIC_SETTINGS.map(|(key, value)| format!("{key}={value}")));
     let throughput = Scenario::Throughput(Compression::Plain);
-    let mut settings = vec![
+    vec![
         ("topics".to_owned(), topics),
         ("producer, throughput and records".to_owned(), of(throughput)),
         ("producer, requests".to_owned(), of(Scenario::Requests)),
@@ -360,10 +358,7 @@ fn settings_for_report(
             hang::SETTINGS.map(|(key, value)| format!("{key}={value}")).into(),
         ),
         ("consumer".to_owned(), pairs(consumer::settings())),
-        (janus.name(), janus.settings()),
-    ];
-    settings.extend(peer.map(|peer| (peer.name(), peer.settings())));
-    settings
+    ]
 }
 
 /// The commit of the source tree in the current directory, noting uncommitted changes.

@@ -125,6 +125,7 @@ pub(crate) fn load_of(scenario: Scenario, sizes: WorkloadSizes) -> Option<LoadSp
     let flat_out = LoadSpec {
         value_bytes: 1024,
         partitions: PARTITIONS,
+        idle_partitions: 0,
         compression: Compression::Plain,
         pace: SendRate::FlatOut,
         batching: Batching::Throughput,

@@ -66,7 +66,11 @@ impl LocalCluster {
             }
             None => properties::render(
                 server,
-                &properties::server_properties(server, state, &self.data),
+                &[
+                    properties::server_properties(server, state, &self.data),
+                    properties::local_defaults(Role::Broker, state),
+                ]
+                .concat(),
             ),
         };
         let path = server.id.properties_path(&self.data);

@@ -47,14 +47,6 @@ pub(super) fn server_properties(
         }
         Role::ZooKeeper => {}
     }
-    for (key, value) in defaults(cluster.of_role(Role::Broker).count()) {
-        // Omit keys that Janus ignores, because every server would warn about them.
-        let used = config::server_key(key).is_some_and(|key| key.usage == KeySupport::Used);
-        // Filter by role but not by metadata mode, because the cluster may switch modes later.
-        if used && key_applies_to_role(key, server.id.role) {
-            set(key, value);
-        }
-    }
     for (key, value) in cluster.security.iter().flat_map(|files| files.localhost_server_settings())
     {
         if needs_security_key(key, server.id.role) {
@@ -62,6 +54,18 @@ pub(super) fn server_properties(
         }
     }
     properties
+}
+
+/// Those of the [`defaults`] that a server with this role reads.
+pub(super) fn local_defaults(role: Role, cluster: &ClusterState) -> Properties {
+    // Omit keys that Janus ignores, because every server would warn about them.
+    let is_used =
+        |key: &str| config::server_key(key).is_some_and(|key| key.usage == KeySupport::Used);
+    // Filter by role but not by metadata mode, because the cluster may switch modes later.
+    let all = defaults(cluster.of_role(Role::Broker).count()).into_iter();
+    all.filter(|it| is_used(it.0) && key_applies_to_role(it.0, role))
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect()
 }
 
 /// The setting that selects the metadata mode: the ZooKeeper connect string or the raft voters.
@@ -211,7 +215,8 @@ mod tests {
     fn properties(id: ServerId, brokers: i32) -> String {
         let cluster = cluster(brokers);
         let server = cluster.server(id).unwrap();
-        render(server, &server_properties(server, &cluster, Path::new("/data")))
+        let own = server_properties(server, &cluster, Path::new("/data"));
+        render(server, &[own, local_defaults(id.role, &cluster)].concat())
     }
 
     #[test]

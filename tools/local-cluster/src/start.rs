@@ -50,6 +50,8 @@ pub struct UpOptions {
     pub features: Levels,
     /// Secures a new cluster with TLS, SCRAM and ACLs.
     pub security: Option<SecurityFiles>,
+    /// Whether a new cluster goes without the settings that suit a single machine.
+    pub has_built_in_defaults: bool,
 }
 
 /// The result of starting a cluster with [`LocalCluster::up`].
@@ -205,6 +207,9 @@ impl LocalCluster {
         }
         for server in &state.servers {
             let mut settings = properties::server_properties(server, state, &self.data);
+            if !options.has_built_in_defaults {
+                settings.extend(properties::local_defaults(server.id.role, state));
+            }
             if let Some(rack) = self.racks.get(&server.id) {
                 properties::set(&mut settings, "broker.rack", rack);
             }

@@ -76,6 +76,8 @@ pub(crate) enum Batching {
 pub(crate) struct LoadSpec {
     pub value_bytes: usize,
     pub partitions: i32,
+    /// Further partitions, which the consumer reads but the producer leaves empty.
+    pub idle_partitions: i32,
     pub compression: Compression,
     pub pace: SendRate,
     pub batching: Batching,
@@ -154,7 +156,7 @@ impl LoadSpec {
         BenchmarkTopic::create(
             bootstrap,
             &unique_topic_name(),
-            self.partitions,
+            self.partitions + self.idle_partitions,
             self.topic_settings,
         )
         .await
@@ -207,7 +209,13 @@ impl LoadSpec {
             PrefaultedPages::new(bytes.unwrap_or(0)).context("cannot reserve memory")?;
         let run = new_run_id();
         let shared = Arc::new(SharedState::new(cancelled));
-        let reader = ConsumerThread::start(bootstrap, topic, self.partitions, run, &shared)?;
+        let reader = ConsumerThread::start(
+            bootstrap,
+            topic,
+            self.partitions + self.idle_partitions,
+            run,
+            &shared,
+        )?;
         let mut producer = Producer::new(self, bootstrap, topic, run)?;
         producer.send_to_each_partition(&shared)?;
         producer.flush_and_commit(&shared)?;

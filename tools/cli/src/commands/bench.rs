@@ -356,11 +356,4 @@ mod tests {
     fn a_mode_is_not_compared_with_itself() {
         assert!(run(&[]).comparison_cluster(ComparisonSystem::Raft).is_err());
     }
-
-    #[test]
-    fn kafkas_defaults_are_valid_janus_settings() {
-        for (key, value) in bench::KAFKAS_DEFAULTS {
-            validate_set_flag(key, value).unwrap();
-        }
-    }
 }

@@ -86,6 +86,7 @@ impl Up {
         }
         let mut cluster = common.cluster_to_start()?;
         let options = UpOptions {
+            has_built_in_defaults: false,
             mode: self.mode,
             brokers: self.brokers,
             controllers: self.controllers,

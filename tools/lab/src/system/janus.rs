@@ -63,6 +63,7 @@ impl JanusCluster {
             timeouts.chain(experiment.cluster.set.pairs()).collect();
         let controllers = experiment.cluster.controllers as i32;
         let options = UpOptions {
+            has_built_in_defaults: false,
             mode: Some(mode),
             brokers: Some(experiment.cluster.brokers as i32),
             controllers: Some(controllers),
