@@ -355,9 +355,14 @@ function drawChart(story, scale) {
  * @type {(story: Story) => Record<string, string[]>} */
 function describeSwitch({ steps, outage_ms: [from, to], store, switch: gaps }) {
   const [source = 'The old store', target = 'the new store'] = storesAt(store, -Infinity).map(it => it.mode).filter((_, __, all) => all.length === 2);
+  // A step whose event is missing began at some time after the last one that is known.
+  const isMissing = (/** @type {number} */ index) => steps[index].sentence.endsWith('are missing.');
+  const when = (/** @type {number} */ index) => !isMissing(index) ? `at ${instant(steps[index].from_ms)}`
+    : `between ${instant(steps.findLast((_, at) => at < index && !isMissing(at))?.from_ms ?? 0)} and ${instant(steps.find((_, at) => at > index && !isMissing(at))?.from_ms ?? to)}`;
   return {
-    Freeze: [`Metadata changes waited for ${duration(to - from)}, from ${instant(from)} to ${instant(to)}.`],
-    'Commit point': [`At ${instant(steps[4].from_ms)}, ${source} stopped accepting writes. From ${instant(steps[5].from_ms)} on, ${target} served.`],
+    Freeze: [isMissing(3) ? `Metadata changes began to wait ${when(3)}, and resumed at ${instant(to)}.`
+      : `Metadata changes waited for ${duration(to - from)}, from ${instant(from)} to ${instant(to)}.`],
+    'Commit point': [`${source[0].toUpperCase()}${source.slice(1)} stopped accepting writes ${when(4)}, and ${target} began to serve ${when(5)}.`],
     Clients: gaps ?? [],
   };
 }
@@ -402,7 +407,8 @@ function drawSummary(/** @type {Story} */ story) {
 const drawStepItem = (step, index) => html('li', { class: step.is_lead_in && 'is-lead-in', 'data-phase': step.phase, 'data-step': index },
   html('button', { type: 'button', 'aria-label': `Go to step ${index + 1}` }, String(index + 1)),
   html('p', {}, html('b', {}, `${step.name}, ${duration(lengthOf(step))}. `), step.sentence,
-    step.bounded_by !== null && html('small', {}, 'Bounded by ', html('code', {}, step.bounded_by)),
+    step.bounded_by !== null && html('small', {}, 'Bounded by ',
+      html('code', {}, ...step.bounded_by.split(/(?<==)/).flatMap(it => [it, html('wbr', {})]))),
     step.is_lead_in && html('small', {}, 'Clients were still served.')));
 
 /** A lane's role, latest event and sampled offsets at a time.

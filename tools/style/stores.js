@@ -113,7 +113,7 @@ export function drawStore(store, status, notes) {
 
 /** @type {(content: EntryContent) => string} */
 function describeEntry({ type, bytes, kinds }) {
-  if (type !== 'records') return type === 'empty' ? 'empty, with which a new leader commits the earlier entries' : type;
+  if (type !== 'records') return type === 'empty' ? 'empty, with which a leader makes sure that the earlier entries are committed' : type;
   return kinds?.length ? kinds.map(([kind, count]) => counted(count, `${kind} record`)).join(', ') : `${bytes} bytes of records`;
 }
 
@@ -160,7 +160,7 @@ function drawLogs(store, notes) {
  * @type {(voter: Voter, voters: Voter[]) => HTMLElement[]} */
 function describeOldLeader(voter, voters) {
   const newest = Math.max(...voters.map(it => it.vote?.is_leader_known ? it.vote.term : 0)), term = voter.vote?.term ?? newest;
-  return term < newest && describeVote(voter).startsWith('leader') ? [part('li', 'is-warning', part('b', '', `As far as it knows, ${voter.name} leads term ${term}. `),
+  return term < newest && describeVote(voter).startsWith('leader') ? [part('li', 'is-warning', part('b', '', `The vote of ${voter.name} is still for itself, in term ${term}. `),
     `It cannot commit: that needs a majority of the voters, and a majority has moved on to term ${newest}.`)] : [];
 }
 

@@ -10,8 +10,10 @@ export const mode = () => ({
   name: 'Mode', question: { ask: 'mode' }, quick: true,
   draw: (view, switching) => {
     const { mode: now, generation } = view.coordination, goesOn = switching && !switching.result && !switching.problem;
-    if (!now) return h('div', { class: 'hero small' }, h('h1', null, 'This cluster does not report its coordination mode.'));
     const other = now === 'raft' ? 'zookeeper' : 'raft', done = switching?.result, last = view.failovers.find(it => it.kind === 'switch');
+    const replay = last && !goesOn && section('replay', 'Last switch', h('div', { 'data-keep': `replay/${last.id}/${last.revision}` }));
+    if (!now) return [h('div', { class: 'hero small' }, h('h1', null, 'This cluster does not report its coordination mode.'), h('p', null, 'For a Janus cluster, start the console with --secret-file to see and switch the mode.')),
+      section('store', 'Store', h('div', { 'data-keep': 'store/unknown/serving' })), replay];
     const [kind, verdict, sentence] = goesOn ? ['runs', `Switching to ${NAMES[switching.to]}`, 'Clients can continue to write. The switch can be aborted until the commit point.']
       : switching?.problem ? ['warn', `The switch to ${NAMES[switching.to]} did not complete`, switching.problem]
       : done ? ['yes', `Switched from ${NAMES[done.from]} to ${NAMES[done.to]}`, done.freeze_ms == null ? 'No server was restarted.' : `Metadata writes paused for ${duration(done.freeze_ms)}. No server was restarted.`]
@@ -23,7 +25,7 @@ export const mode = () => ({
       goesOn && switching.status?.switch?.waits_for && h('p', { class: 'note' }, 'Waiting: ' + switching.status.switch.waits_for),
       mayBreak && view.status && controllers(view.status, now)),
     section('switch', 'Switch', mayBreak && h('p', null, goesOn ? act('Abort switch', { change: 'abort_switch' }) : act(`Switch to ${NAMES[other]}`, { change: 'switch_mode', to: other })), command(goesOn ? 'janus mode abort' : `janus mode switch --to ${other}`)),
-    last && !goesOn && section('replay', 'Last switch', h('div', { 'data-keep': `replay/${last.id}/${last.revision}` }))];
+    replay];
   },
 });
 

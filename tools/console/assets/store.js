@@ -5,7 +5,7 @@ import { notice } from './parts.js';
 import { ask } from './talk.js';
 
 /** @import { StoreEvent } from '../../style/stores.js' */
-/** @typedef {{ events: StoreEvent[], unread: [string, string][], switch_steps: [number, string][] }} StoreView */
+/** @typedef {{ events: StoreEvent[], unread: [string, string][], switch_steps: [number, string][], generation: number | null }} StoreView */
 
 const INTERVAL_MS = 1000, SWITCH_INTERVAL_MS = 200;
 /** The event that begins each step of a switch, its name, and what happens in it. */
@@ -30,11 +30,12 @@ function switchSteps({ switch_steps }, generation) {
 /**
  * Keeps `part` current for as long as it is on the page.
  * @param {HTMLElement} part
- * @param {string} generation That of the store in use.
+ * @param {string} generation That of the store in use, or `unknown`.
  * @param {string} state `switching` while a switch runs.
  */
 export async function store(part, generation, state) {
-  const isSwitching = state === 'switching', inUse = Number(generation);
+  const isSwitching = state === 'switching';
+  let hasTarget = false;
   /** The last events of each controller, which stay on the page while it does not respond.
    * @type {Map<string, StoreEvent[]>} */
   const known = new Map();
@@ -44,12 +45,16 @@ export async function store(part, generation, state) {
     if (document.hidden) continue;
     try {
       /** @type {StoreView} */
-      const view = await ask({ ask: 'store', is_switching: isSwitching }), now = Date.now();
+      const view = await ask({ ask: 'store', is_switching: isSwitching || hasTarget }), now = Date.now();
+      const inUse = Number(generation) || view.generation || 1;
       const silent = new Map(view.unread.map(([server]) => [server, 'does not respond']));
       for (const server of known.keys()) if (!silent.has(server)) known.delete(server);
       for (const it of view.events) known.set(it.server, [...known.get(it.server) ?? [], { ...it, at_ms: now + it.at_ms }]);
       const stores = storesAt([...known.values()].flat().sort((a, b) => a.at_ms - b.at_ms), Infinity);
-      const shown = stores.filter(it => it.generation === inUse || it.generation > inUse && (isSwitching || it.copied));
+      // The target of an aborted switch keeps its events.
+      const step = view.switch_steps.findLast(it => it[0] > inUse)?.[1], runs = isSwitching || step && step !== 'aborted';
+      hasTarget = stores.some(it => it.generation > inUse);
+      const shown = stores.filter(it => it.generation === inUse || it.generation > inUse && runs);
       const status = (/** @type {typeof shown[0]} */ it) => shown.length < 2 ? undefined : it.generation === inUse ? 'the source'
         : `the target${it.copied ? `, which has copied up to offset ${it.copied.source_offset}` : ''}`;
       show((isSwitching || shown.length > 1) && switchSteps(view, inUse), h('div', { class: 'stores' }, shown.map(it => drawStore(it, status(it), silent))),

@@ -20,6 +20,8 @@ pub(crate) struct StoreView {
     unread: Vec<(String, String)>,
     /// The generation and the name of each step of a switch that was reached, oldest first.
     switch_steps: Vec<(u32, String)>,
+    /// That of the store in use, as far as the events show.
+    generation: Option<u32>,
 }
 
 impl ClusterMonitor {
@@ -27,13 +29,21 @@ impl ClusterMonitor {
         let since = if is_switching { SWITCH_HISTORY } else { Duration::ZERO };
         let history = read_event_histories(&self.known_brokers(), since).await?;
         let processes = history.servers.iter().flat_map(|it| &it.processes);
-        let mut steps = Vec::from_iter(processes.flat_map(|it| &it.events).filter_map(|it| {
+        let events = processes.flat_map(|it| &it.events);
+        let generations = events.clone().filter_map(|it| match it.event {
+            Event::Elected { epoch } | Event::ControllerFollowed { epoch, .. } => {
+                Some(epoch.generation)
+            }
+            _ => None,
+        });
+        let mut steps = Vec::from_iter(events.filter_map(|it| {
             let Event::SwitchStep { generation, step, .. } = &it.event else { return None };
             Some((it.age_us, (*generation, step.clone())))
         }));
         steps.sort_by_key(|it| std::cmp::Reverse(it.0));
         let unread = history.unread.iter().filter(|it| matches!(it.0, Server::Controller(_)));
         Ok(StoreView {
+            generation: generations.max(),
             events: latest_store_events(&history),
             unread: unread.map(|(server, why)| (server.to_string(), why.clone())).collect(),
             switch_steps: steps.into_iter().map(|it| it.1).collect(),

@@ -142,6 +142,12 @@ impl<'a> Arrows<'a> {
         }
     }
 
+    fn is_switching(&self, at_us: u64) -> bool {
+        let earlier = events_between(&self.recording.events, self.window.start_us, at_us);
+        let last = earlier.iter().rfind(|it| matches!(it.event, Event::SwitchStep { .. }));
+        last.is_some_and(|it| it.is_switch_step("planned"))
+    }
+
     fn add_zookeeper_message(&mut self, it: &RecordedEvent) {
         let commit = MetadataCommit::from_event(it).filter(|commit| {
             let generation = commit.position.epoch.generation;
@@ -152,7 +158,10 @@ impl<'a> Arrows<'a> {
                 (ArrowKind::Vote, true, "follows".into())
             }
             _ if self.window.resumed_us < it.at_us => return,
-            Event::ElectionStarted { cause: ElectionTrigger::ZnodeDeleted } => {
+            // The target of a switch has had no /controller yet.
+            Event::ElectionStarted { cause: ElectionTrigger::ZnodeDeleted }
+                if !self.is_switching(it.at_us) =>
+            {
                 (ArrowKind::Expiry, false, "there is no /controller".into())
             }
             Event::ControllerZnodeCreated { .. } => {

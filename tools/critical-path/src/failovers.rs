@@ -169,6 +169,9 @@ pub(crate) fn of_unknown_cause(events: &[RecordedEvent], index: usize) -> Option
     let is_known = |it: &RecordedEvent| match it.event {
         Event::BrokerFailed { broker: id, .. } | Event::BrokerFenced { broker: id } => id == broker,
         Event::Requested { cause } => cause == CommitCause::Fence { broker },
+        Event::ShutdownRequested if it.server == Server::Broker(broker) => {
+            learned.at_us <= it.at_us + 2 * EFFECT_US
+        }
         _ => fenced_peer(it) == Some(broker) && learned.at_us <= it.at_us + EFFECT_US,
     };
     // A broker that was cut off learns of a fencing late, and a clock may be a little wrong.

@@ -65,7 +65,9 @@ fn find_failovers(recording: &ServerRecording) -> (Vec<Failover>, Vec<Switch>) {
         found.extend(match it.event {
             Event::BrokerFailed { .. } => failovers::of_broker(recording, index),
             Event::PeerFenced { .. } => failovers::of_unknown_cause(events, index),
-            Event::Elected { .. } if let Some(switch) = Switch::ended_by(recording, it) => {
+            Event::Elected { .. } | Event::ControllerFollowed { .. }
+                if let Some(switch) = Switch::ended_at(recording, index) =>
+            {
                 switches.push(switch);
                 None
             }

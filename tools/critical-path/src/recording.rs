@@ -18,6 +18,10 @@ pub struct RecordedEvent {
 }
 
 impl RecordedEvent {
+    pub(crate) fn is_switch_step(&self, name: &str) -> bool {
+        matches!(&self.event, Event::SwitchStep { step, .. } if step == name)
+    }
+
     /// Whether the controllers are elected through ZooKeeper or by raft, if this event shows that.
     pub(crate) fn uses_zookeeper(&self) -> Option<bool> {
         match self.event {

@@ -1,4 +1,4 @@
-//! The outages that need no election: a paused server, a slow commit, and partitions that cannot
+//! The outages that need no election: a paused server, a slow commit, a freeze that timed out, and partitions that cannot
 //! be written to.
 
 use recorder::{CommitCause, Event, MetadataPosition, SLOW_COMMIT_US, Server};
@@ -13,7 +13,7 @@ use crate::terms::{pause_start_us, was_serving};
 /// A registration this close to either end of a pause may be with the paused controller.
 const REGISTRATION_US: u64 = 150_000;
 
-/// The pause of a serving controller or broker, or the slow commit, that ends with `recorded`.
+/// The pause of a serving controller or broker, the slow commit or the failed freeze that ends with `recorded`.
 pub(crate) fn ended_by(events: &[RecordedEvent], recorded: &RecordedEvent) -> Option<Failover> {
     let server = recorded.server;
     if let Some(began_us) = pause_start_us(recorded) {
@@ -29,18 +29,54 @@ pub(crate) fn ended_by(events: &[RecordedEvent], recorded: &RecordedEvent) -> Op
         }
         return was_serving(events, server, began_us).then_some(found);
     }
-    let commit = MetadataCommit::from_event(recorded)
-        .filter(|it| it.decided_us + SLOW_COMMIT_US <= recorded.at_us)?;
+    if recorded.is_switch_step("unfrozen") {
+        let earlier = events_between(events, 0, recorded.at_us).iter();
+        let frozen = earlier.rev().find(|it| it.server == server && it.is_switch_step("frozen"))?;
+        let title = "A switch froze metadata changes, but its target did not catch up".into();
+        let mut found = Failover::new(IncidentKind::Stall, title, Vec::new(), frozen.at_us);
+        found.path.extend_to_event(OutagePhase::Store, recorded, &[]);
+        return Some(Failover { is_planned: true, ..found });
+    }
+    let Event::Committed { queued_us, .. } = recorded.event else { return None };
+    let commit = MetadataCommit::from_event(recorded)?;
+    let began_us = commit.decided_us.saturating_sub(queued_us);
+    if recorded.at_us < began_us + SLOW_COMMIT_US {
+        return None;
+    }
     let title = "The metadata store was slow to commit".into();
-    let mut found = Failover::new(IncidentKind::Stall, title, Vec::new(), commit.decided_us);
+    let mut found = Failover::new(IncidentKind::Stall, title, Vec::new(), began_us);
+    if queued_us > 0 {
+        found.path.add_step(
+            OutagePhase::Commit,
+            commit.decided_us,
+            &server,
+            &"committed the previous change",
+            &[],
+        );
+    }
     commit.add_commit_to_path(&mut found.path, events);
     Some(found)
 }
 
-/// The intervals in which a partition had no leader or too few in-sync replicas, oldest first.
+/// The partitions without a leader, and those with too few in-sync replicas.
+type Unavailable = [usize; 2];
+
+/// An outage of partitions that has not ended.
+struct OpenOutage<'a> {
+    first: &'a RecordedEvent,
+    /// The broker that caused it, and whether that was planned.
+    cause: Option<(i32, bool)>,
+    /// The partitions of earlier outages, which it does not count.
+    before: Unavailable,
+    worst: Unavailable,
+}
+
+/// The intervals in which a partition had no leader or too few in-sync replicas, in the order of their
+/// ends. Another cause opens another interval, which ends when the count is back at its earlier level.
 pub(crate) fn of_partitions(events: &[RecordedEvent]) -> Vec<Failover> {
     let (mut found, mut newest) = (Vec::new(), MetadataPosition::default());
-    let mut open: Option<(&RecordedEvent, MetadataPosition, [usize; 2])> = None;
+    let (mut open, mut before) = (Vec::<OpenOutage<'_>>::new(), [0, 0]);
+    let total = |it: Unavailable| it[0].saturating_add(it[1]);
     for it in events {
         let Event::PartitionsUnavailable { position, leaderless, under_min_isr } = it.event else {
             continue;
@@ -48,23 +84,48 @@ pub(crate) fn of_partitions(events: &[RecordedEvent]) -> Vec<Failover> {
         if position < newest {
             continue;
         }
-        newest = position;
-        if (leaderless, under_min_isr) != (0, 0) {
-            let (.., worst) = open.get_or_insert((it, position, [0, 0]));
-            *worst = [worst[0].max(leaderless), worst[1].max(under_min_isr)];
-        } else if let Some((first, position, worst)) = open.take() {
-            found.push(partition_outage(events, (first, position), it, worst));
+        let now = [leaderless, under_min_isr];
+        while let Some(ended) = open.pop_if(|it| total(now) <= total(it.before)) {
+            found.push(partition_outage(events, &ended, it));
         }
+        if total(before) < total(now) {
+            let cause = cause_of_commit(events, it, position);
+            if open.last().is_none_or(|it| it.cause != cause) {
+                open.push(OpenOutage { first: it, cause, before, worst: [0, 0] });
+            }
+        }
+        if let Some(OpenOutage { before, worst, .. }) = open.last_mut() {
+            *worst = [0, 1].map(|kind| worst[kind].max(now[kind].saturating_sub(before[kind])));
+        }
+        (newest, before) = (position, now);
     }
     found
 }
 
+fn cause_of_commit(
+    events: &[RecordedEvent],
+    effect: &RecordedEvent,
+    position: MetadataPosition,
+) -> Option<(i32, bool)> {
+    let earlier = events_between(events, 0, effect.at_us).iter();
+    let commit =
+        earlier.filter_map(MetadataCommit::from_event).rfind(|it| it.position == position)?;
+    commit.causes.iter().find_map(|cause| match *cause {
+        CommitCause::ControlledShutdown { broker } => Some((broker, true)),
+        CommitCause::Fence { broker } | CommitCause::Register { broker } => {
+            let trigger = commit.trigger(events, *cause)?;
+            Some((broker, matches!(trigger.event, Event::Requested { .. })))
+        }
+        _ => None,
+    })
+}
+
 fn partition_outage(
     events: &[RecordedEvent],
-    (first, position): (&RecordedEvent, MetadataPosition),
+    outage: &OpenOutage<'_>,
     last: &RecordedEvent,
-    worst: [usize; 2],
 ) -> Failover {
+    let OpenOutage { first, cause, worst, .. } = *outage;
     let count = |it: usize| count_with_noun(it, "partition");
     let mut title = match worst {
         [0, short] => format!("{} had too few in-sync replicas", count(short)),
@@ -73,16 +134,6 @@ fn partition_outage(
             format!("{} had no leader, and {short} too few in-sync replicas", count(leaderless))
         }
     };
-    let earlier = events_between(events, 0, first.at_us).iter();
-    let commit = earlier.filter_map(MetadataCommit::from_event).rfind(|it| it.position == position);
-    let cause = commit.iter().flat_map(|it| it.causes).find_map(|cause| match *cause {
-        CommitCause::ControlledShutdown { broker } => Some((broker, true)),
-        CommitCause::Fence { broker } | CommitCause::Register { broker } => {
-            let trigger = commit.as_ref()?.trigger(events, *cause)?;
-            Some((broker, matches!(trigger.event, Event::Requested { .. })))
-        }
-        _ => None,
-    });
     if let Some((broker, is_planned)) = cause {
         let what = if is_planned { "shut down" } else { "failed" };
         title = format!("{title} after broker {broker} {what}");

@@ -109,6 +109,11 @@ impl Story {
         {
             (step.name, step.sentence) = (name, source.event.clone());
         }
+        // Without the freeze's event, clients may have waited since the last step that is known.
+        if during.first().is_some_and(|it| it.server.is_empty()) {
+            let known = before.iter().rposition(|it| !it.server.is_empty()).unwrap_or(0);
+            story.steps.iter_mut().skip(known).for_each(|it| it.is_lead_in = false);
+        }
         Self { switch: Some(switch.client_gaps.clone()), ..story }
     }
 }

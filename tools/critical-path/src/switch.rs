@@ -8,6 +8,7 @@ use crate::control::{load_after, takeover_epoch};
 use crate::path::{CriticalPathStep, CriticalPathSteps, OutagePhase};
 use crate::recording::{RecordedEvent, ServerRecording, Window, events_between};
 use crate::roles::{Role, RoleChange};
+use crate::terms::first_sign;
 use crate::timelines::PlaybackTimelines;
 
 /// The event that begins each step, the step's name, and the phase that it resembles.
@@ -49,30 +50,57 @@ pub struct Switch {
 }
 
 impl Switch {
-    /// The first switch that `recording` shows from its plan to its end.
+    /// The first switch that `recording` shows.
     pub fn first(recording: &ServerRecording) -> Option<Self> {
-        recording.events.iter().find_map(|it| Self::ended_by(recording, it))
+        (0..recording.events.len()).find_map(|index| Self::ended_at(recording, index))
     }
 
-    /// The switch whose target began to serve with `takeover`.
-    pub(crate) fn ended_by(recording: &ServerRecording, takeover: &RecordedEvent) -> Option<Self> {
-        let (events, generation) = (&recording.events, takeover_epoch(takeover)?.generation);
-        load_after(events, takeover)?;
+    /// The switch whose target began to serve with the event at `index`. That is the new controller's
+    /// election or, if its events are missing, a standby that follows it.
+    pub(crate) fn ended_at(recording: &ServerRecording, index: usize) -> Option<Self> {
+        let events = &recording.events;
+        let (takeover, generation) = match events[index].event {
+            Event::ControllerFollowed { epoch, .. } => {
+                (&events[first_sign(events, index, epoch)?], epoch.generation)
+            }
+            _ => (&events[index], takeover_epoch(&events[index])?.generation),
+        };
+        if takeover_epoch(takeover).is_some() {
+            load_after(events, takeover)?;
+        }
         // The source's controller may learn of its own commit after the target has taken over.
         let known = events_between(events, 0, takeover.at_us + MARGIN_US);
-        let reached = STEPS.map(|(name, ..)| {
-            known.iter().rfind(|it| {
-                matches!(&it.event, Event::SwitchStep { generation: of, step, .. }
-                    if *of == generation && step == name)
-            })
-        });
-        let began_us = reached.iter().flatten().map(|it| it.at_us).min()?;
-        let has_served = |it: &RecordedEvent| matches!(it.event, Event::Loaded { position, .. } if generation <= position.epoch.generation);
-        // A later controller of the same generation ends a failover.
+        let is_step = |it: &RecordedEvent, name| {
+            it.is_switch_step(name)
+                && matches!(it.event, Event::SwitchStep { generation: of, .. } if of == generation)
+        };
+        // Earlier attempts have the same generation.
+        let attempt = known.iter().rposition(|it| is_step(it, "planned") || is_step(it, "aborted"));
+        let known = &known[attempt.unwrap_or(0)..];
+        let reached = STEPS.map(|(name, ..)| known.iter().rfind(|it| is_step(it, name)));
         let earlier = events_between(events, 0, takeover.at_us.saturating_sub(1));
-        let last_us = reached.iter().flatten().map(|it| it.at_us).max()?;
+        let served = earlier.iter().filter_map(|it| match it.event {
+            Event::Loaded { position, .. } => Some(position.epoch.generation),
+            // A standby may follow the new controller before that has recorded its election.
+            Event::ControllerFollowed { epoch, .. } if it.at_us + MARGIN_US < takeover.at_us => {
+                Some(epoch.generation)
+            }
+            _ => None,
+        });
+        let served = served.max();
+        // Only a switch raises the generation by one, so it is known even without its steps.
+        let disconnected = || {
+            let lost =
+                earlier.iter().rfind(|it| matches!(it.event, Event::ControllerDisconnected { .. }));
+            let lost = lost.filter(|it| takeover.at_us < it.at_us + EFFECT_US).unwrap_or(takeover);
+            (served? + 1 == generation).then_some(lost.at_us)
+        };
+        let times = || reached.iter().flatten().map(|it| it.at_us);
+        let (began_us, last_us) =
+            times().min().zip(times().max()).or_else(|| disconnected().map(|it| (it, it)))?;
+        // A later controller of the same generation ends a failover.
         let since = events_between(earlier, last_us, u64::MAX);
-        if earlier.iter().any(has_served)
+        if served >= Some(generation)
             || since.iter().any(|it| it.event == Event::ControllerConnected)
         {
             return None;
@@ -86,13 +114,20 @@ impl Switch {
             times[index] = reached[index].map_or(u64::MAX, |it| it.at_us).min(times[index + 1]);
         }
         times[0] = times[0].min(began_us);
+        if reached.iter().all(Option::is_none) {
+            times[..=FREEZE].fill(began_us);
+        }
         let (source, target) = match recording.is_zookeeper(generation) {
             Some(true) => ("raft", "ZooKeeper"),
             Some(false) => ("ZooKeeper", "raft"),
             None => ("the old store", "the new store"),
         };
         let copied = recording.store.iter().find_map(|it| match it.event {
-            StoreEvent::Copied { generation: of, records, .. } if of == generation => Some(records),
+            StoreEvent::Copied { generation: of, records, .. }
+                if of == generation && began_us <= it.at_us =>
+            {
+                Some(records)
+            }
             _ => None,
         });
         let copied = copied.map_or("the metadata".into(), |it| count_with_noun(it, "record"));

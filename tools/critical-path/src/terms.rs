@@ -129,7 +129,7 @@ impl<'a> Interruption<'a> {
 
 /// The index of the first event of the term that a standby began to follow at `index`, if the term's
 /// controller recorded none, no standby knew of it earlier, and a broker found it.
-fn first_sign(events: &[RecordedEvent], index: usize, epoch: Epoch) -> Option<usize> {
+pub(crate) fn first_sign(events: &[RecordedEvent], index: usize, epoch: Epoch) -> Option<usize> {
     let is_known = |it: &RecordedEvent| matches!(it.event, Event::ControllerFollowed { epoch: known, .. } if epoch <= known);
     if events[..index].iter().rev().any(is_known)
         || events.iter().any(|it| takeover_epoch(it) == Some(epoch))

@@ -33,6 +33,7 @@ fn metadata_commit_event(at_ms: u64, cause: CommitCause) -> (u64, Server, Event)
         records: 1,
         decide_us: 1000,
         commit_us: 4000,
+        queued_us: 0,
         changes_brokers: true,
     };
     (at_ms + 5, CONTROLLER, event)
@@ -316,8 +317,8 @@ fn history(events: &[Events], is_running: bool, skew_ms: i64) -> ClusterHistory 
         }];
         ServerHistory { server, read_unix_us: 200_000_000, processes }
     };
-    let other =
-        Some(Server::Controller(102)).filter(|it| events.concat().iter().any(|own| own.1 == *it));
+    let others = [102, 103].map(Server::Controller).into_iter();
+    let other = others.filter(|it| events.concat().iter().any(|own| own.1 == *it));
     ClusterHistory {
         servers: [CONTROLLER, LEADER].into_iter().chain(other).map(of).collect(),
         unread: vec![(Server::Broker(1), "it is fenced".into())],

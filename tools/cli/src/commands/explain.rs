@@ -19,10 +19,9 @@ use crate::output::Table;
 #[command(after_help = "Examples:\n  janus explain\n  janus explain --list --since 12h\n  \
     janus explain 3 --out incident.html")]
 pub(crate) struct Explain {
-    /// The outage to explain, as numbered by --list; 1 is the latest [default: the latest that is no planned
-    /// handover between controllers]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-    number: Option<u32>,
+    /// The outage to explain, as numbered by --list; 1 is the latest failover, or without any the latest outage
+    #[arg(default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    number: u32,
     /// List the outages instead
     #[arg(long, conflicts_with_all = ["number", "out"])]
     list: bool,
@@ -43,10 +42,9 @@ impl Explain {
         let mut incidents = find_incidents(&history);
         incidents.retain(|it| oldest_ms <= it.began_unix_ms as f64 + it.duration_ms);
         incidents.reverse();
-        let is_routine = |it: &Incident| it.kind == IncidentKind::Handover && it.is_planned;
-        let latest = incidents.iter().position(|it| !is_routine(it)).unwrap_or(0);
-        let index = self.number.map_or(latest, |it| it as usize - 1);
-        let incident = incidents.get(index).filter(|_| !self.list);
+        // Scripts rely on the numbers of the failovers, so the other outages follow them.
+        incidents.sort_by_key(|it| it.kind != IncidentKind::Failover);
+        let incident = incidents.get(self.number as usize - 1).filter(|_| !self.list);
         let Some(incident) = incident else {
             for (server, why) in &history.unread {
                 output.warn(format!("the events of {server} are missing: {why}"));
@@ -67,6 +65,10 @@ impl Explain {
         };
         output.print_json_or_table(incident, || steps(incident))?;
         incident.story.missing.iter().for_each(|it| output.warn(it));
+        let ended_ms = incident.began_unix_ms as f64 + incident.duration_ms;
+        if self.number == 1 && incidents.iter().any(|it| ended_ms < it.began_unix_ms as f64) {
+            output.note("`janus explain --list` has later outages that were no failovers");
+        }
         if let Some(path) = &self.out {
             let page = lab::report::incident_page(incident, &began(incident));
             util::atomic_file::save(path, page.as_bytes())
@@ -78,10 +80,10 @@ impl Explain {
 }
 
 fn list(incidents: &[Incident]) -> Table {
-    let mut table = Table::new(["number", "began", "took", "what", "planned"]);
+    let mut table = Table::new(["number", "began", "took", "what"]);
     for (number, it) in (1u32..).zip(incidents) {
-        let (took, planned) = (rounded(it.duration_ms), if it.is_planned { "yes" } else { "no" });
-        table.add_row([number.to_string(), began(it), took, it.title.clone(), planned.into()]);
+        let what = format!("{}{}", it.title, if it.is_planned { " (planned)" } else { "" });
+        table.add_row([number.to_string(), began(it), rounded(it.duration_ms), what]);
     }
     table
 }

@@ -157,3 +157,80 @@ fn a_pause_ends_as_an_outage_with_a_takeover_whose_own_events_are_missing() {
     let found = outages(&[takeover(0, OTHER, epoch(1, 1)), events]);
     assert_eq!(found, [("Controller 102 failed".into(), 5000, 3100, false)]);
 }
+
+#[test]
+fn a_switch_is_listed_while_its_controllers_are_down() {
+    const STANDBY: Server = Server::Controller(103);
+    let followed = |controller, generation| Event::ControllerFollowed {
+        controller,
+        epoch: epoch(generation, 1),
+    };
+    let around = vec![
+        (5, STANDBY, followed(102, 1)),
+        disconnected(1400, 0),
+        (1515, STANDBY, followed(101, 2)),
+    ];
+    let all =
+        [takeover(0, OTHER, epoch(1, 1)), around, switch(1000, OTHER, CONTROLLER, 2, "zookeeper")]
+            .concat();
+    for (down, began_ms) in [(&[CONTROLLER][..], 1300), (&[CONTROLLER, OTHER], 1400)] {
+        let found =
+            outages(&[Vec::from_iter(all.iter().filter(|it| !down.contains(&it.1)).cloned())]);
+        let [(title, began, took, true)] = &found[..] else { panic!("{found:?}") };
+        assert!(title.starts_with("Switch from"), "{title}");
+        assert_eq!((*began, began + took), (began_ms, 1530));
+    }
+}
+
+#[test]
+fn a_freeze_that_times_out_is_a_planned_outage() {
+    let step = |at_ms, step: &str| {
+        (at_ms, OTHER, Event::SwitchStep { generation: 2, step: step.into(), to: None })
+    };
+    let events = vec![
+        step(1000, "planned"),
+        step(2000, "frozen"),
+        step(3000, "unfrozen"),
+        step(3500, "aborted"),
+    ];
+    let found = outages(&[takeover(0, OTHER, epoch(1, 1)), events]);
+    assert!(matches!(found[..], [(_, 2000, 1000, true)]), "{found:?}");
+}
+
+#[test]
+fn a_change_that_waits_for_two_commits_is_an_outage() {
+    let (position, causes) = (position(7), vec![CommitCause::Other]);
+    let (commit_us, queued_us) = (140_000, 180_000);
+    let commit = Event::Committed {
+        position,
+        causes,
+        records: 1,
+        decide_us: 0,
+        commit_us,
+        queued_us,
+        changes_brokers: false,
+    };
+    let found = outages(&[vec![(1320, CONTROLLER, commit)]]);
+    assert_eq!(found, [("The metadata store was slow to commit".into(), 1000, 320, false)]);
+}
+
+#[test]
+fn a_partition_that_stays_offline_hides_no_later_outage() {
+    let counts = |at_ms, leaderless, under_min_isr| {
+        (
+            at_ms,
+            CONTROLLER,
+            Event::PartitionsUnavailable {
+                position: position(at_ms - 5),
+                leaderless,
+                under_min_isr,
+            },
+        )
+    };
+    let stopped = metadata_commit_event(1000, CommitCause::ControlledShutdown { broker: 1 });
+    let events = vec![stopped, counts(1005, 1, 0), counts(4005, 1, 3), counts(7005, 1, 0)];
+    let later = ("3 partitions had too few in-sync replicas".to_owned(), 4005, 3000, false);
+    assert_eq!(outages(std::slice::from_ref(&events)), std::slice::from_ref(&later));
+    let first = ("1 partition had no leader after broker 1 shut down".into(), 1005, 9000, true);
+    assert_eq!(outages(&[events, vec![counts(10_005, 0, 0)]]), [first, later]);
+}
