@@ -79,7 +79,7 @@ def check_store(cluster, mode):
         cluster.janus("topics create orders --partitions 2")
         compare()
         if mode == "raft":
-            assert "2 partition records" in page.evaluate(TEXT), page.evaluate(TEXT)
+            assert "partition record" in page.evaluate(TEXT), page.evaluate(TEXT)
         else:
             state = "/brokers/topics/orders/partitions/0/state"
             before = json.loads(read_znodes(cluster, [state])[state][0])

@@ -12,6 +12,8 @@ pub(crate) const SESSION_TIMEOUT_MS: u32 = 45_000;
 const ASSIGNMENT_WAIT_US: u64 = (SESSION_TIMEOUT_MS as u64 + 5_000) * 1000;
 /// The shortest time for which the lab waits for the retry of a failed record.
 const RETRY_WAIT_MIN_US: u64 = 5_000_000;
+/// The longest backoff of a client that repeats a commit at its former coordinator, as KafkaJS does.
+const COMMIT_BACKOFF_US: u64 = 15_000_000;
 /// How long fetched records may take to get from the client library to the application.
 const POLL_US: u64 = 50_000;
 /// After this time, a member that has fetched nothing is taken to have no partitions.
@@ -54,7 +56,8 @@ pub struct ApplicationProgress {
     /// The instance of each connection.
     connections: BTreeMap<u64, usize>,
     pub(crate) instances: BTreeMap<usize, InstanceProgress>,
-    /// Until when the session or the transaction of a stopped instance may hold the others up.
+    /// Until when a stopped instance's session or transaction, or a coordinator that has moved, may hold
+    /// the application up.
     held_up_until_us: u64,
 }
 
@@ -146,8 +149,13 @@ impl ApplicationProgress {
         self.activities.is_any_stopped()
     }
 
-    /// Whether the application waits for a coordinator: to complete a rebalance, or to give up on
-    /// a stopped instance.
+    /// Notes that a commit was answered with NOT_COORDINATOR, which shows that the consumer still tries.
+    pub(crate) fn note_misdirected_commit(&mut self, at_us: u64) {
+        self.held_up_until_us = self.held_up_until_us.max(at_us + COMMIT_BACKOFF_US);
+    }
+
+    /// Whether the application waits for a coordinator: to find it, to complete a rebalance, or to
+    /// give up on a stopped instance.
     pub fn is_held_up(&self, now_us: u64) -> bool {
         self.joins > 0
             || now_us < self.held_up_until_us

@@ -343,6 +343,11 @@ impl<'a> ConnectionRecorder<'a> {
             ApiKey::OffsetCommit => {
                 for topic in id.decode_response::<OffsetCommitRequest>(frame)?.topics {
                     for it in topic.partitions.iter().filter(|it| it.error_code != 0) {
+                        if it.error_code == kafka::ErrorCode::NotCoordinator.code() {
+                            let (recording, now_us) =
+                                (&self.shared.recording, self.shared.recording.now_us());
+                            recording.with_progress(|it| it.note_misdirected_commit(now_us));
+                        }
                         discard_commit(self.shared.resolve_partition(
                             &topic.name,
                             topic.topic_id,
