@@ -17,6 +17,7 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
+
 from instructions import SETTINGS, TIMEOUT_S, run
 
 SERVERS = ["janus-broker", "janus-controller"]

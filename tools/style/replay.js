@@ -358,7 +358,7 @@ function describeSwitch({ steps, outage_ms: [from, to], store, switch: gaps }) {
   // A step whose event is missing began at some time after the last one that is known.
   const isMissing = (/** @type {number} */ index) => steps[index].sentence.endsWith('are missing.');
   const when = (/** @type {number} */ index) => !isMissing(index) ? `at ${instant(steps[index].from_ms)}`
-    : `between ${instant(steps.findLast((_, at) => at < index && !isMissing(at))?.from_ms ?? 0)} and ${instant(steps.find((_, at) => at > index && !isMissing(at))?.from_ms ?? to)}`;
+    : `between ${instant(steps.filter((_, at) => at < index && !isMissing(at)).pop()?.from_ms ?? 0)} and ${instant(steps.find((_, at) => at > index && !isMissing(at))?.from_ms ?? to)}`;
   return {
     Freeze: [isMissing(3) ? `Metadata changes began to wait ${when(3)}, and resumed at ${instant(to)}.`
       : `Metadata changes waited for ${duration(to - from)}, from ${instant(from)} to ${instant(to)}.`],

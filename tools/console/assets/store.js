@@ -52,7 +52,7 @@ export async function store(part, generation, state) {
       for (const it of view.events) known.set(it.server, [...known.get(it.server) ?? [], { ...it, at_ms: now + it.at_ms }]);
       const stores = storesAt([...known.values()].flat().sort((a, b) => a.at_ms - b.at_ms), Infinity);
       // The target of an aborted switch keeps its events.
-      const step = view.switch_steps.findLast(it => it[0] > inUse)?.[1], runs = isSwitching || step && step !== 'aborted';
+      const step = view.switch_steps.filter(it => it[0] > inUse).pop()?.[1], runs = isSwitching || step && step !== 'aborted';
       hasTarget = stores.some(it => it.generation > inUse);
       const shown = stores.filter(it => it.generation === inUse || it.generation > inUse && runs);
       const status = (/** @type {typeof shown[0]} */ it) => shown.length < 2 ? undefined : it.generation === inUse ? 'the source'
