@@ -1,8 +1,8 @@
 //! Keeps the sockets and timers watched while a network thread is in a long step.
 //!
-//! Only one of tokio's threads waits for sockets and timers. When it wakes for a single task it wakes
-//! no other, so until that task yields, nobody notices new requests. No estimate can tell which steps
-//! are long: a disk may hang on any write.
+//! Only one of tokio's worker threads waits in epoll. When a single task becomes ready, that thread
+//! runs it and wakes no other worker, so no socket or timer is polled until the task yields. No
+//! estimate can tell which steps are long: a disk may hang on any write.
 //!
 //! So a thread that wakes sets an alarm. If the alarm rings while a thread is still busy, the watchdog
 //! wakes an idle thread, which takes over the watch. Under load the alarm is only postponed now and

@@ -15,7 +15,7 @@ use crate::support::wire::call;
 const TOPIC: &str = "kept-session";
 const PARTITIONS: i32 = 12;
 
-/// Some partitions have another leader, and the last does not exist.
+/// A Fetch request that includes partitions led by other brokers, and one that does not exist.
 fn fetch_request(step: i32) -> FetchRequest {
     let named = (0..=PARTITIONS).map(|it| (it + step) % (PARTITIONS + 1));
     let partitions = named.filter(|it| (it + step) % 7 > 0).map(|partition| FetchPartition {

@@ -158,7 +158,7 @@ impl<'a> Arrows<'a> {
                 (ArrowKind::Vote, true, "follows".into())
             }
             _ if self.window.resumed_us < it.at_us => return,
-            // The target of a switch has had no /controller yet.
+            // During a switch to ZooKeeper, the /controller znode is missing although no session expired.
             Event::ElectionStarted { cause: ElectionTrigger::ZnodeDeleted }
                 if !self.is_switching(it.at_us) =>
             {

@@ -30,7 +30,7 @@ pub(super) fn build_response(
     }
     let mut response = FetchResponse { session_id: session.id, ..Default::default() };
     let mut read = read.into_iter().peekable();
-    // A full response also has the partitions that did not have to be read.
+    // The response to a full fetch request lists every requested partition, even an unchanged one.
     for index in partitions.listed() {
         let Some(entry) = partitions.get(*index) else { continue };
         let of_topic = partitions_of_topic(&mut response, &entry.key);
