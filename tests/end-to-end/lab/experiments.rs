@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
-use tests::{Mode, SHORT_TIMEOUTS, eventually, janus, print_uncaptured, with_cluster_in};
+use tests::{Mode, Program, SHORT_TIMEOUTS, eventually, janus, print_uncaptured, with_cluster_in};
 
 /// Raises the experiment's limit on write unavailability to a minute, because the test machine may
 /// stall for longer than a failover.
@@ -62,9 +62,16 @@ fn an_interrupted_run_stops_every_server_and_writes_a_partial_report() {
     let out = folder.path().join("out");
     let temporary = folder.path().join("tmp");
     fs::create_dir(&temporary).unwrap();
+    // The workload's clients outlive an interrupted run, and may call OpenSSL at any time.
+    let late_call = folder.path().join("late_openssl_call.so");
+    Program::new("cc")
+        .split_args("-Wall -Wextra -Werror -shared -fPIC fixtures/late_openssl_call.c -lcrypto -o")
+        .argument(&late_call)
+        .run_successfully();
     let run = janus("lab run zombie --out")
         .argument(&out)
         .env("TMPDIR", temporary.to_str().unwrap())
+        .env("LD_PRELOAD", late_call.to_str().unwrap())
         .start();
     let servers = || {
         let clusters = fs::read_dir(&temporary).unwrap();
@@ -80,8 +87,8 @@ fn an_interrupted_run_stops_every_server_and_writes_a_partial_report() {
         servers.iter().any(|server| process_state(server) == Some('T')).then_some(servers)
     });
     run.interrupt();
-    let (status, _) = run.close_stdin_and_wait();
-    assert_eq!(status.code(), Some(3), "nothing was judged");
+    let (status, output) = run.close_stdin_and_wait();
+    assert_eq!(status.code(), Some(3), "nothing was judged; {status}:\n{}", output.join("\n"));
     assert!(running.len() == 6 && running.iter().all(|server| process_state(server).is_none()));
     let document: Value =
         serde_json::from_slice(&fs::read(out.join("report.json")).unwrap()).unwrap();

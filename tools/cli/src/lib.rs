@@ -52,6 +52,9 @@ const SHUTDOWN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 /// Not `async`: a future is compiled in the crate that polls it, so the binary would compile every
 /// command again.
 pub fn main(build: Option<&str>) -> ExitCode {
+    // Initialize OpenSSL without its exit handler, which frees locks that librdkafka's threads use.
+    // Those threads may outlive the command, because closing a client can wait for a broker.
+    openssl_sys::init();
     let runtime = tokio::runtime::Runtime::new().expect("the system has threads left");
     let status = runtime.block_on(run(Build::new(build)));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
