@@ -35,6 +35,18 @@ pub(super) fn is_wrong_leader(code: i16) -> bool {
     code == ErrorCode::NotLeaderOrFollower.code() || code == ErrorCode::FencedLeaderEpoch.code()
 }
 
+/// A partition's leader (-1 if it has none) and leader epoch, for a Produce or Fetch response
+/// (KIP-951). `None` if the partition does not exist.
+pub(super) fn find_current_leader(
+    image: &ClusterImage,
+    topic: &str,
+    topic_id: Uuid,
+    index: i32,
+) -> Option<(BrokerId, i32)> {
+    let name = image.topic_names.get(&find_topic(image, topic, topic_id).ok()?)?;
+    image.partition(name, index).map(|it| (it.leader.unwrap_or(-1), it.leader_epoch))
+}
+
 /// The endpoints of `leaders` on a listener (KIP-951). `endpoint` builds the response's own type
 /// for each.
 pub(super) fn node_endpoints<T>(

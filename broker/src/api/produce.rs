@@ -21,7 +21,9 @@ use partition_log::{AppendError, ProducerError};
 use tokio::time::{Instant, timeout_at};
 
 use super::RequestContext;
-use super::lookup::{find_replica, find_topic, is_wrong_leader, node_endpoints};
+use super::lookup::{
+    find_current_leader, find_replica, find_topic, is_wrong_leader, node_endpoints,
+};
 use super::produce_order::{SequencedBatch, read_batch_id};
 use super::produce_validation::{Validator, add_record_errors};
 use super::produce_verification::VerificationGuards;
@@ -358,16 +360,14 @@ fn add_current_leaders(context: &RequestContext, response: &mut ProduceResponse)
     let image = context.broker.image();
     let mut leaders = Vec::new();
     for topic in &mut response.responses {
-        let Ok(id) = find_topic(&image, &topic.name, topic.topic_id) else { continue };
-        let Some(name) = image.topic_names.get(&id) else { continue };
-        for partition_response in
-            topic.partition_responses.iter_mut().filter(|it| is_wrong_leader(it.error_code))
+        for data in topic.partition_responses.iter_mut().filter(|it| is_wrong_leader(it.error_code))
         {
-            let Some(partition) = image.partition(name, partition_response.index) else { continue };
-            let leader_id = partition.leader.unwrap_or(-1);
-            partition_response.current_leader =
-                LeaderIdAndEpoch { leader_id, leader_epoch: partition.leader_epoch };
-            leaders.push(leader_id);
+            if let Some((leader_id, leader_epoch)) =
+                find_current_leader(&image, &topic.name, topic.topic_id, data.index)
+            {
+                data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
+                leaders.push(leader_id);
+            }
         }
     }
     response.node_endpoints =

@@ -7,7 +7,7 @@ use kafka::messages::fetch::{
 use super::reading::CollectedResponses;
 use super::{empty_partition_data, reported_offsets};
 use crate::api::RequestContext;
-use crate::api::lookup::{find_topic, is_wrong_leader, node_endpoints};
+use crate::api::lookup::{find_current_leader, is_wrong_leader, node_endpoints};
 use crate::replica::Reader;
 use crate::replica::fetch_fields::LeaderFields;
 use crate::replica::fetch_session::{FetchSession, SessionKey, SessionPartition};
@@ -99,16 +99,13 @@ fn add_current_leaders(context: &RequestContext, response: &mut FetchResponse) {
     let image = context.broker.image();
     let mut leaders = Vec::new();
     for topic in &mut response.responses {
-        let Ok(id) = find_topic(&image, &topic.topic, topic.topic_id) else { continue };
-        let Some(name) = image.topic_names.get(&id) else { continue };
         for data in topic.partitions.iter_mut().filter(|it| is_wrong_leader(it.error_code)) {
-            let Some(partition) = image.partition(name, data.partition_index) else {
-                continue;
-            };
-            let leader_id = partition.leader.unwrap_or(-1);
-            data.current_leader =
-                LeaderIdAndEpoch { leader_id, leader_epoch: partition.leader_epoch };
-            leaders.push(leader_id);
+            if let Some((leader_id, leader_epoch)) =
+                find_current_leader(&image, &topic.topic, topic.topic_id, data.partition_index)
+            {
+                data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
+                leaders.push(leader_id);
+            }
         }
     }
     response.node_endpoints =
