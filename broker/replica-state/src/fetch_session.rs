@@ -268,11 +268,7 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         }
     }
 
-    /// Makes the next fetch read this partition again, even if its offsets do not change.
-    pub fn mark_for_reread(&mut self, index: u32) {
-        self.hot.push(index);
-    }
-
+    /// Makes the next fetch read every partition again, even if its offsets do not change.
     pub fn mark_all_for_reread(&mut self) {
         self.hot.extend(0..self.slots.len() as u32);
     }

@@ -105,9 +105,9 @@ pub struct FetchSession {
 }
 
 impl FetchSession {
-    pub fn new(id: i32, moves: WakeOn) -> Self {
+    fn new(moves: WakeOn) -> Self {
         Self {
-            id,
+            id: 0,
             next_epoch: 1,
             partitions: Session::default(),
             moves,
@@ -205,7 +205,7 @@ pub struct ConnectionSession {
 
 impl ConnectionSession {
     pub fn new(moves: WakeOn, circumstances: FetchCircumstances) -> Self {
-        Self { session: FetchSession::new(0, moves), circumstances, share: None }
+        Self { session: FetchSession::new(moves), circumstances, share: None }
     }
 }
 

@@ -117,10 +117,6 @@ impl PartitionReader<'_> {
         }
     }
 
-    fn is_follower(&self) -> bool {
-        matches!(self.reader, Reader::Follower { .. })
-    }
-
     fn broker_bytes_limit(&self) -> usize {
         let broker = &self.context.broker;
         match self.reader {
@@ -212,7 +208,7 @@ impl PartitionReader<'_> {
         };
         let hosted = local_replica(entry)?;
         // Only a follower's progress is timed.
-        let now_ms = if self.is_follower() { monotonic_ms() } else { 0 };
+        let now_ms = if self.reader.is_follower() { monotonic_ms() } else { 0 };
         let fetched = hosted.partition.fetch(&fetch, Some(hosted.subscription), now_ms)?;
         if fetched.may_join_isr {
             broker.replicas.request_isr_check(&hosted.partition);
@@ -257,7 +253,7 @@ impl PartitionReader<'_> {
     /// Also returns what only a follower is told about the log start offset.
     fn set_log_start(&self, response: &mut PartitionData, start: LeaderLogStart) -> LeaderFields {
         response.log_start_offset = start.offset;
-        let is_understood = self.is_follower() && self.context.version >= COMPACTION_VERSION;
+        let is_understood = self.reader.is_follower() && self.context.version >= COMPACTION_VERSION;
         LeaderFields {
             ordered_offset: is_understood.then_some(start.ordered),
             ..Default::default()
@@ -301,7 +297,7 @@ impl PartitionReader<'_> {
             return Err(ReadOutcome::Served);
         }
         // Followers get only batches that were just checked, so that no corrupt one is replicated.
-        let zero_copy = self.context.caller.zero_copy.filter(|_| !self.is_follower());
+        let zero_copy = self.context.caller.zero_copy.filter(|_| !self.reader.is_follower());
         Ok((LogRead { read, aborts: fetched.aborts, from, zero_copy }, fetched.has_more))
     }
 

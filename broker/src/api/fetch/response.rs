@@ -51,7 +51,7 @@ pub(super) fn build_response(
 }
 
 fn record_sent(entry: &mut SessionPartition, data: &PartitionData, reader: Reader) {
-    let is_follower = matches!(reader, Reader::Follower { .. });
+    let is_follower = reader.is_follower();
     // Resend the partition's offsets in the next response if the follower may not have applied
     // them. A follower needs the leader's log start offset to join the ISR.
     let adopted = entry.wanted.log_start;

@@ -22,6 +22,10 @@ pub enum Reader {
 }
 
 impl Reader {
+    pub fn is_follower(self) -> bool {
+        matches!(self, Self::Follower { .. })
+    }
+
     pub fn reads_committed(self) -> bool {
         matches!(self, Self::Client { read_committed: true, .. })
     }
