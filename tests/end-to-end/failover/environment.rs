@@ -13,35 +13,35 @@ use records::BatchBuilder;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use tests::{Cluster, Mode, Program, binaries, eventually, janus, with_cluster, with_cluster_in};
 
+use crate::support::preload;
 use crate::support::wire::call;
 
 /// A message in format v1 without a key, with the value `old`.
 const V1_MESSAGE: &[u8] = b"\0\0\0\0\0\0\0\0\0\0\0\x19\x98\x0f\xaa\x1f\x01\0\0\0\0\0\0\0\0\0\xff\xff\xff\xff\0\0\0\x03old";
 
 /// Host names under `.test`, for the programs that are started through [`FakeDns::apply_to`].
-struct FakeDns(PathBuf);
+struct FakeDns {
+    directory: PathBuf,
+    library: String,
+}
 
 impl FakeDns {
     fn new(cluster: &Cluster) -> Self {
         let directory = cluster.scratch_dir().to_owned();
-        Program::new("cc")
-            .split_args("-Wall -Wextra -Werror -shared -fPIC fixtures/test_dns.c -o")
-            .argument(directory.join("dns.so"))
-            .run_successfully();
-        Self(directory)
+        Self { library: preload::compile("test_dns", "", &directory), directory }
     }
 
     fn apply_to(&self, program: Program) -> Program {
-        let directory = self.0.to_str().unwrap();
-        program.env("LD_PRELOAD", &format!("{directory}/dns.so")).env("TEST_DNS", directory)
+        let directory = self.directory.to_str().unwrap();
+        program.env("LD_PRELOAD", &self.library).env("TEST_DNS", directory)
     }
 
     fn set(&self, name: &str, address: &str) {
-        fs::write(self.0.join(name), address).unwrap();
+        fs::write(self.directory.join(name), address).unwrap();
     }
 
     fn make_lookup_hang(&self, name: &str) {
-        fs::remove_file(self.0.join(name)).unwrap();
+        fs::remove_file(self.directory.join(name)).unwrap();
     }
 }
 

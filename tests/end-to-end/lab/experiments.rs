@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
-use tests::{Mode, Program, SHORT_TIMEOUTS, eventually, janus, print_uncaptured, with_cluster_in};
+use tests::{Mode, SHORT_TIMEOUTS, eventually, janus, print_uncaptured, with_cluster_in};
+
+use crate::support::preload;
 
 /// Raises the experiment's limit on write unavailability to a minute, because the test machine may
 /// stall for longer than a failover.
@@ -63,15 +65,11 @@ fn an_interrupted_run_stops_every_server_and_writes_a_partial_report() {
     let temporary = folder.path().join("tmp");
     fs::create_dir(&temporary).unwrap();
     // The workload's clients outlive an interrupted run, and may call OpenSSL at any time.
-    let late_call = folder.path().join("late_openssl_call.so");
-    Program::new("cc")
-        .split_args("-Wall -Wextra -Werror -shared -fPIC fixtures/late_openssl_call.c -lcrypto -o")
-        .argument(&late_call)
-        .run_successfully();
+    let late_call = preload::compile("late_openssl_call", "-lcrypto", folder.path());
     let run = janus("lab run zombie --out")
         .argument(&out)
         .env("TMPDIR", temporary.to_str().unwrap())
-        .env("LD_PRELOAD", late_call.to_str().unwrap())
+        .env("LD_PRELOAD", &late_call)
         .start();
     let servers = || {
         let clusters = fs::read_dir(&temporary).unwrap();

@@ -1,4 +1,5 @@
-//! Helpers that speak the Kafka protocol themselves.
+//! Helpers that speak the Kafka protocol themselves, or change how a program runs.
 
 pub(crate) mod load;
+pub(crate) mod preload;
 pub(crate) mod wire;
