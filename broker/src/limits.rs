@@ -79,9 +79,9 @@ pub const DECOMPRESSED_BYTES: usize = 64 << 20;
 /// remainder is for outgoing connections and for files that are open only briefly.
 #[derive(Clone, Copy, Debug)]
 pub struct FileDescriptorBudget {
-    /// The file descriptors that segment and index files can always have.
+    /// The file descriptors that are reserved for segment and index files.
     pub segment_files: usize,
-    /// How many more they can have while connections do not need them.
+    /// The most file descriptors that segment and index files may borrow from `connections`.
     spare_files_max: usize,
     /// The file descriptors for accepted connections, across all listeners.
     pub connections: usize,

@@ -112,8 +112,8 @@ pub(crate) fn encode<T: Serialize + ?Sized>(level: Level, value: &T) -> Vec<u8> 
         .expect("memory takes everything")
 }
 
-/// Appends byte by byte. Most values are one byte long, and postcard's own flavors call `memcpy`
-/// for each.
+/// An output buffer for the postcard serializer that pushes single bytes. Most encoded fields are
+/// one byte long, and postcard's built-in buffers call `memcpy` for each.
 struct Appending(Vec<u8>);
 
 impl Flavor for Appending {

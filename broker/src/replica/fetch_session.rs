@@ -194,8 +194,8 @@ pub struct FetchCircumstances {
     pub accepts_follower: bool,
 }
 
-/// The session of a connection's last sessionless request. It serves the next one in the same
-/// circumstances.
+/// A fetch session that the broker caches on a connection for a consumer that sends sessionless
+/// Fetch requests. The next request reuses it if the [`FetchCircumstances`] are unchanged.
 pub struct ConnectionSession {
     pub session: FetchSession,
     pub circumstances: FetchCircumstances,

@@ -131,7 +131,8 @@ pub(crate) struct SharedState {
     recent: Arc<Mutex<VecDeque<(Offset, ClusterImage)>>>,
     /// The latest `ModeRecord`, which says which ZooKeeper ensemble or raft quorum is in use.
     mode: watch::Sender<Option<Arc<ModeRecord>>>,
-    /// The commit that this controller is waiting for.
+    /// The batch that the active controller has proposed to raft, with the image that results from
+    /// it. The state machine adopts that image instead of applying the records again.
     prepared: Arc<Mutex<Weak<PreparedCommit>>>,
 }
 

@@ -149,11 +149,13 @@ pub enum Scenario {
     MetadataCommits,
     /// Measures the cost of creating a topic with 1,000 partitions.
     Partitions,
-    /// Whether a small request overtakes a long one on another connection.
+    /// Measures head-of-line blocking: how often a broker answers a Metadata request before an
+    /// earlier gzip Produce request on another connection.
     Neighbor,
-    /// The same, if a slow disk makes the other request long.
+    /// Like [`Self::Neighbor`], with a Produce request that waits for a slow disk.
     NeighborSlowDisk,
-    /// The cost of a record for a consumer that also names many idle partitions in every request.
+    /// Measures the server CPU per record for a consumer without a fetch session, whose Fetch
+    /// requests all list many idle partitions.
     WideFetch,
     /// Sends pre-encoded requests, which cost the client almost no CPU time, to servers that run on
     /// separate cores.

@@ -25,8 +25,8 @@ use crate::replica::{
     FetchResult, LeaderLogStart, Partition, PartitionFetch, Reader, ReplicaError,
 };
 
-/// The first Fetch version in which leaders and followers exchange the offsets up to which they
-/// have compacted their logs.
+/// The first Fetch version in which leaders and followers exchange their log cleaners'
+/// progress (see [`crate::replica::fetch_fields`]).
 const COMPACTION_VERSION: i16 = 18;
 
 #[derive(Default)]
@@ -60,7 +60,8 @@ pub(super) struct PartitionReader<'a> {
     pub(super) bytes_max: usize,
     /// Whether the response also has the partitions that have nothing new.
     pub(super) reports_all: bool,
-    /// Whether a changed offset ends the long poll, even without records.
+    /// Whether a new high watermark, last stable offset or log start offset completes the delayed
+    /// fetch, even without records. Followers that serve consumers need these offsets at once.
     pub(super) hurries_offsets: bool,
 }
 

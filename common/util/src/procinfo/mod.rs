@@ -65,7 +65,7 @@ pub fn pss_bytes(pid: i32) -> Option<u64> {
     rollup.iter().next()?.extension.map.get("Pss").copied()
 }
 
-/// How often the present threads of a process have gone to sleep.
+/// The voluntary context switches of a process's live threads.
 pub fn sleeps(pid: i32) -> Option<u64> {
     let threads = Process::new(pid).ok()?.tasks().ok()?;
     Some(threads.filter_map(|it| it.ok()?.status().ok()?.voluntary_ctxt_switches).sum())
