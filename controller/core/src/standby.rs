@@ -17,7 +17,8 @@ use crate::features;
 use crate::peers::{PeerError, Peers};
 
 const SUBMIT_DEADLINE: Duration = Duration::from_secs(5);
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
+/// Short, because the first attempt usually finds the new leader still loading the metadata.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// Why a registration failed.

@@ -32,6 +32,10 @@ fn broker_states(status: &Value) -> Vec<&str> {
 fn a_cluster_is_created_used_recovered_from_kills_and_removed() {
     let folder = ClusterDirectory::new();
     let up = folder.json(&format!("up --detach --port 0 {LONG_ELECTION_TIMEOUT}"));
+    let features = folder.json("features");
+    let servers = features["servers"].as_array().unwrap();
+    let registered = servers.iter().filter(|it| !it["build"].is_null()).count();
+    assert_eq!(registered, 6, "up returned before every server had registered: {features}");
     assert_eq!(up["mode"], "raft");
     assert_eq!(up["created"], true);
     let status = folder.wait_for_status(|status| status["controller"] != Value::Null);

@@ -7,7 +7,7 @@ use kafka::messages::ApiVersionsResponse;
 use metadata::features::{Build, FIXED, INITIAL, JANUS_VERSION, Level, Levels, level_of};
 use serde::Serialize;
 
-use crate::server_id::Role;
+use crate::server_id::{Role, ServerId};
 
 /// The JSON output of `janus features`, also included in `janus status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -87,6 +87,13 @@ impl Features {
             }
         }
         self.servers.push(server);
+    }
+
+    /// Whether `server` has reported its build, which it does when it registers.
+    pub fn has_build_of(&self, server: ServerId) -> bool {
+        self.servers
+            .iter()
+            .any(|it| (it.role, it.id) == (server.role, server.id) && it.build.is_some())
     }
 
     /// The finalized levels as `NAME=LEVEL, ...`.

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 
 use admin_client::{Bootstrap, Client, ClientError, Connection};
 use anyhow::{Context, Result, anyhow, bail};
+use grpc::DescribeQuorumReply;
 use grpc::auth::Credentials;
 use health::view::{MetadataView, QuorumView, describe_cluster};
-use health::{QuorumResponses, Role, ServerId, add_voter_command, describe_quorum};
+use health::{Features, QuorumResponses, Role, ServerId, add_voter_command, describe_quorum};
 use kafka::ErrorCode;
 use kafka::messages::create_topics::CreatableTopic;
 use kafka::messages::{CreateTopicsRequest, MetadataRequest};
@@ -51,8 +52,8 @@ impl LocalCluster {
         wait_until_topics_can_be_created(&self.bootstrap_with_servers(state.bootstrap())).await
     }
 
-    /// Waits until these servers are ready: brokers are unfenced, and controllers know the active
-    /// controller.
+    /// Waits until these servers are ready: brokers are unfenced, and controllers have registered
+    /// with the active controller.
     pub async fn wait_until_serving(&self, servers: &[ServerId]) -> Result<()> {
         self.wait_for_servers_and_leaders(servers, READY_TIMEOUT).await.map(drop)
     }
@@ -208,6 +209,8 @@ struct ReadinessProbe {
     /// The IDs of the brokers being waited for. Each is ready once it sees all of them as unfenced.
     brokers: Vec<i32>,
     waiting: BTreeMap<ServerId, (String, Option<Connection>)>,
+    /// The endpoints of all local controllers, by ID.
+    controllers: BTreeMap<i32, String>,
     cluster_id: String,
     credentials: Credentials,
     client_credentials: admin_client::Credentials,
@@ -219,6 +222,7 @@ impl ReadinessProbe {
         for id in servers {
             waiting.insert(*id, (state.server(*id)?.endpoint(), None));
         }
+        let controllers = state.servers.iter().filter(|it| it.id.role == Role::Controller);
         Ok(Self {
             brokers: servers
                 .iter()
@@ -226,6 +230,7 @@ impl ReadinessProbe {
                 .map(|server| server.id)
                 .collect(),
             waiting,
+            controllers: controllers.map(|it| (it.id.id, it.endpoint())).collect(),
             cluster_id: state.cluster_id.clone(),
             credentials: cluster.controller_credentials(&state.cluster_id)?,
             client_credentials: cluster.client_credentials.clone(),
@@ -241,7 +246,7 @@ impl ReadinessProbe {
             async move {
                 let answer = match id.role {
                     Role::Broker => probe.check_broker(&endpoint, connection).await,
-                    Role::Controller => probe.check_controller(&endpoint).await,
+                    Role::Controller => probe.check_controller(id, &endpoint).await,
                     Role::ZooKeeper => match health::ensemble_role(&endpoint).await {
                         Some(_) => Readiness::Serves,
                         None => Readiness::NotYet(None),
@@ -283,15 +288,29 @@ impl ReadinessProbe {
         }
     }
 
-    async fn check_controller(&self, endpoint: &str) -> Readiness {
-        let endpoints = [endpoint.to_owned()];
-        match describe_quorum(&endpoints, &self.cluster_id, &self.credentials)
-            .await
-            .reported_active_id()
-        {
-            Some(_) => Readiness::Serves,
-            None => Readiness::NotYet(None),
-        }
+    /// Knowing the active controller is not enough: in ZooKeeper mode, a controller that stops
+    /// before it has registered leaves no trace in the cluster.
+    async fn check_controller(&self, id: ServerId, endpoint: &str) -> Readiness {
+        let is_registered = match self.ask_active_controller_of(endpoint).await {
+            Some(reply) => Features::of(&reply).is_none_or(|it| it.has_build_of(id)),
+            None => false,
+        };
+        if is_registered { Readiness::Serves } else { Readiness::NotYet(None) }
+    }
+
+    /// The DescribeQuorum response of the active controller that the one at `endpoint` names.
+    async fn ask_active_controller_of(&self, endpoint: &str) -> Option<DescribeQuorumReply> {
+        let own = self.describe_quorum_at(endpoint).await;
+        let active = own.reported_active_id()?;
+        // Prefer a local controller's own port, because the quorum may list that of a proxy.
+        let listed = own.view?.members.into_iter().find(|it| it.id == active).map(|it| it.endpoint);
+        let endpoint = self.controllers.get(&active).or(listed.as_ref())?;
+        let quorum = self.describe_quorum_at(endpoint).await;
+        quorum.confirmed_active_id().and(quorum.view)
+    }
+
+    async fn describe_quorum_at(&self, endpoint: &str) -> QuorumResponses {
+        describe_quorum(&[endpoint.to_owned()], &self.cluster_id, &self.credentials).await
     }
 }
 
