@@ -616,6 +616,17 @@ fn a_quorum_that_was_recovered_with_one_voter_is_degraded() {
 }
 
 #[test]
+fn controllers_that_never_registered_in_zookeeper_mode_are_reported() {
+    let world = SimulatedCluster::new(Mode::ZooKeeper, &[102, 103].map(ServerId::controller));
+    let mut seen = world.observe(Access::WithSecret);
+    seen.view.as_mut().unwrap().controllers.retain(|id, _| *id == 101);
+    seen.configured.insert(1, broker_config(""));
+    let status = compute_status(&seen);
+    assert_eq!(status.health, Health::Degraded);
+    assert!(status.problems[0].starts_with("the cluster has 1 controller,"), "{status:?}");
+}
+
+#[test]
 fn kafka_with_zookeeper_has_its_controller_among_the_brokers() {
     let world =
         SimulatedCluster::new(Mode::ZooKeeper, &[ServerId::zookeeper(3), ServerId::broker(2)]);

@@ -199,34 +199,37 @@ impl Rules<'_> {
         }
     }
 
-    /// Reports a quorum with fewer controllers than the brokers are configured with, as after
-    /// `janus quorum recover` has removed the lost voters.
-    pub(super) fn check_missing_voters(&mut self) {
+    /// Reports fewer controllers than the brokers are configured with, as after `janus quorum
+    /// recover` has removed the lost voters, or if a controller in ZooKeeper mode never registered.
+    pub(super) fn check_missing_controllers(&mut self) {
         let (status, seen) = (self.status, self.seen);
-        let is_raft = status.mode.as_deref() == Some("raft")
-            || seen.relayed.view().is_some_and(|it| it.has_fetch_times());
         let listed = seen.configured.values().map(|it| it.controller_count).max().unwrap_or(0);
-        if status.is_local
-            || !is_raft
-            || status.controller.is_none()
-            || listed <= status.controllers.len()
-        {
+        let known = status.controllers.len();
+        if status.is_local || status.controller.is_none() || listed <= known {
             return;
         }
-        let voters = self.controllers.seats.len();
-        let is_fragile = voters < 3 && listed >= 3;
-        let summary = format!(
-            "the quorum has {}, but brokers are configured with {listed} controllers",
-            plain_count_with_noun(voters, "voter")
-        );
+        let is_raft = status.mode.as_deref() == Some("raft")
+            || seen.relayed.view().is_some_and(|it| it.has_fetch_times());
+        let (found, is_fragile, start) = if is_raft {
+            let voters = self.controllers.seats.len();
+            (
+                format!("the quorum has {}", plain_count_with_noun(voters, "voter")),
+                voters < 3 && listed >= 3,
+                "start the others and run `janus quorum add`",
+            )
+        } else if self.controllers.reply.is_some() {
+            let found = format!("the cluster has {}", plain_count_with_noun(known, "controller"));
+            (found, known < 2, "start the others")
+        } else {
+            // Brokers alone do not know the registered controllers of ZooKeeper mode.
+            return;
+        };
         self.add_finding(
             if is_fragile { Degraded } else { Healthy },
             Subject::Controllers,
-            summary,
+            format!("{found}, but brokers are configured with {listed} controllers"),
         )
-        .set_advice(
-            "start the others and run `janus quorum add`, or remove them from the brokers' files",
-        )
+        .set_advice(format!("{start}, or remove them from the brokers' files"))
         .detail = is_fragile.then(|| "it tolerates no failure".to_owned());
     }
 

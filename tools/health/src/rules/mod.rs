@@ -42,7 +42,7 @@ pub(super) fn apply_health_rules(
         rules.check_ensemble();
         rules.check_active_controller();
         rules.check_other_controllers();
-        rules.check_missing_voters();
+        rules.check_missing_controllers();
         rules.check_advertised_addresses();
         rules.check_rejected_registrations();
         rules.check_brokers();
