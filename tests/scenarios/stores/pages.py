@@ -104,8 +104,11 @@ def check_store(cluster, mode):
         compare()
 
         cluster.janus("start all")
+        # A switch can end between two polls of the page, unless it has to wait for a controller.
+        cluster.janus(f"pause controller {active}")
         page.evaluate("document.querySelector('#switch button').click()")
         page.wait_for("document.querySelectorAll('#store .steps.six li').length === 6")
+        cluster.janus(f"resume controller {active}")
         page.wait_for("document.querySelectorAll('#replay .replay-steps li').length === 6")
         page.wait_for("document.querySelectorAll('#replay .store').length === 2")
         mode = "zookeeper" if mode == "raft" else "raft"
