@@ -9,7 +9,8 @@ const [shape, mistake] = process.argv.slice(2);
 const kafka = new Kafka({
   clientId: 'service',
   brokers: process.env.BOOTSTRAP_SERVERS.split(','),
-  ...(mistake === 'short-timeouts' && { requestTimeout: 2000 }),
+  // KafkaJS asks a random broker for metadata, which can be the one that hangs several times in a row.
+  ...(mistake === 'short-timeouts' && { requestTimeout: 500, retry: { retries: 100, maxRetryTime: 100 } }),
 });
 const idempotent = { idempotent: true, maxInFlightRequests: 1 };
 const settings = {
