@@ -79,7 +79,7 @@ impl LogFacts {
     }
 }
 
-/// An entry of [`ReplicaStates::removed`].
+/// An entry of [`ReplicaStates::removed`]: a replica that was removed while its broker was not active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemovedReplica {
     pub broker: BrokerId,

@@ -5,6 +5,9 @@
 //! Below the recovery point, it is repaired like a corrupt range. After an unclean shutdown, the
 //! log is truncated at the first gap above it. The cleaner's checkpoint could not tell the causes
 //! of a gap apart, because a power loss can remove it.
+//!
+//! Without the file, a gap proves nothing: Kafka's cleaner leaves gaps that look like lost records,
+//! and a log does not record whether Kafka ever compacted it.
 
 use std::path::{Path, PathBuf};
 
