@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use admin_client::Bootstrap;
+use admin_client::{Bootstrap, Isolation};
 use anyhow::{Context, ensure};
 use lab::client::{self, Settings};
 use lab::final_read::{self, ReadOutcome, ReadRange};
@@ -180,8 +180,13 @@ impl DemoRun {
         let mut first_offsets = [const { BTreeMap::new() }; 3];
         for topic in Topic::ALL {
             let count = partitions.0[topic.index()];
-            first_offsets[topic.index()] =
-                client::log_end_offsets(&options.bootstrap, &settings, topic.name(), count).await?;
+            first_offsets[topic.index()] = client::log_end_offsets(
+                &options.bootstrap,
+                topic.name(),
+                count,
+                Isolation::Committed,
+            )
+            .await?;
         }
         let unix = util::clock::unix_time();
         let mut remarks = Vec::new();

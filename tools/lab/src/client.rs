@@ -1,28 +1,20 @@
 //! Helpers for an experiment's Kafka clients: configuration, topic creation and offset lookup.
 
-use std::collections::{BTreeMap, HashSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use admin_client::Bootstrap;
 pub use admin_client::partition_of_key;
-use anyhow::{Context, bail};
+use admin_client::{Bootstrap, Client, EARLIEST, Isolation, LATEST, NewTopic};
+use anyhow::{Context, Result, ensure};
+use kafka::messages::MetadataResponse;
 use rdkafka::ClientConfig;
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
-use rdkafka::client::DefaultClientContext;
-use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
-/// How long one administrative request may take.
-const ADMIN_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The backoff between retries of an admin, metadata or offset request.
+/// How long to wait for a connection to the cluster, and for a topic's leaders.
+const WAIT_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The default replication factor of new topics, capped at the number of brokers.
 const REPLICATION_FACTOR: usize = 3;
-
-type Admin = AdminClient<DefaultClientContext>;
 
 /// Settings of librdkafka, in the order in which they are set.
 pub type Settings = Vec<(String, String)>;
@@ -106,159 +98,90 @@ pub struct TopicSpec {
 /// Creates the topics that do not exist, and returns the partition count of each topic, in order.
 ///
 /// Existing topics are not modified.
-pub async fn ensure_topics(
-    bootstrap: &Bootstrap,
-    topics: &[TopicSpec],
-) -> anyhow::Result<Vec<i32>> {
-    let admin: Admin =
-        config(bootstrap, &Settings::new()).create().context("cannot create a Kafka client")?;
-    let admin = Arc::new(admin);
-    let deadline = Instant::now() + ADMIN_TIMEOUT;
-    while !try_create_missing_topics(&admin, bootstrap, topics).await? {
-        if Instant::now() >= deadline {
-            let seconds = ADMIN_TIMEOUT.as_secs();
-            bail!("cannot create topics: no active controller found within {seconds} s");
-        }
-        tokio::time::sleep(RETRY_PAUSE).await;
+pub async fn ensure_topics(bootstrap: &Bootstrap, topics: &[TopicSpec]) -> Result<Vec<i32>> {
+    let mut client = connect(bootstrap).await?;
+    let default_factor = client.broker_ids().count().min(REPLICATION_FACTOR) as i32;
+    let mut counts = Vec::new();
+    for topic in topics {
+        let factor = topic.replication_factor.unwrap_or(default_factor);
+        let new = NewTopic {
+            name: topic.name.clone(),
+            partitions: Some(topic.partitions),
+            replication_factor: Some(factor.try_into().context("invalid replication factor")?),
+            configs: topic.config.clone(),
+        };
+        client.create_topic(&new, true).await?;
+        let metadata = wait_for_leaders(&mut client, &topic.name, 1).await?;
+        counts.push(metadata.topics[0].partitions.len() as i32);
     }
-    let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
-    tokio::task::spawn_blocking(move || wait_for_leaders(&admin, &names))
-        .await
-        .context("interrupted while waiting for partition leaders")?
+    Ok(counts)
 }
 
-/// Creates the missing topics. Returns false if the request reached an Apache Kafka broker that is
-/// no longer the controller. The caller then retries, which looks up the controller again.
-async fn try_create_missing_topics(
-    admin: &Arc<Admin>,
-    bootstrap: &Bootstrap,
-    topics: &[TopicSpec],
-) -> anyhow::Result<bool> {
-    let metadata = tokio::task::spawn_blocking({
-        let admin = Arc::clone(admin);
-        move || admin.inner().fetch_metadata(None, ADMIN_TIMEOUT)
-    });
-    let metadata = metadata.await.context("the metadata request was interrupted")?;
-    let brokers = metadata
-        .with_context(|| format!("cannot reach a Kafka cluster at {bootstrap}; is it running?"))?
-        .brokers()
-        .len();
-    let replication_factor = |topic: &TopicSpec| {
-        topic.replication_factor.unwrap_or(brokers.min(REPLICATION_FACTOR) as i32)
-    };
-    let new_topics: Vec<NewTopic<'_>> = topics
-        .iter()
-        .map(|topic| {
-            let replication = TopicReplication::Fixed(replication_factor(topic));
-            let new = NewTopic::new(&topic.name, topic.partitions, replication);
-            topic.config.iter().fold(new, |new, (key, value)| new.set(key, value))
-        })
-        .collect();
-    let options = AdminOptions::new()
-        .request_timeout(Some(ADMIN_TIMEOUT))
-        .operation_timeout(Some(ADMIN_TIMEOUT));
-    let created = admin.create_topics(&new_topics, &options).await;
-    for result in created.context("cannot create topics")? {
-        match result {
-            Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
-            Err((_, RDKafkaErrorCode::NotController)) => return Ok(false),
-            Err((name, RDKafkaErrorCode::InvalidConfig)) => {
-                let config = topics.iter().filter(|it| it.name == name).flat_map(|it| &it.config);
-                let config: Vec<_> = config.map(|(key, value)| format!("{key}={value}")).collect();
-                bail!("cannot create the topic {name}: invalid setting in {}", config.join(", "))
-            }
-            Err((name, error)) => bail!("cannot create the topic {name}: {error}"),
-        }
-    }
-    Ok(true)
-}
-
-/// Waits until every partition of the topics has a leader, and returns their partition counts.
-fn wait_for_leaders(admin: &Admin, names: &[String]) -> anyhow::Result<Vec<i32>> {
-    let deadline = Instant::now() + ADMIN_TIMEOUT;
-    loop {
-        let metadata = admin
-            .inner()
-            .fetch_metadata(None, ADMIN_TIMEOUT)
-            .context("cannot fetch the cluster's metadata")?;
-        let counts: Vec<Option<i32>> = names
-            .iter()
-            .map(|name| {
-                let topic = metadata.topics().iter().find(|topic| topic.name() == name)?;
-                let led: HashSet<i32> = topic
-                    .partitions()
-                    .iter()
-                    .filter(|partition| partition.leader() >= 0)
-                    .map(|partition| partition.id())
-                    .collect();
-                let all = !led.is_empty() && led.len() == topic.partitions().len();
-                all.then_some(led.len() as i32)
-            })
-            .collect();
-        if counts.iter().all(Option::is_some) {
-            return Ok(counts.into_iter().flatten().collect());
-        }
-        if Instant::now() >= deadline {
-            bail!(
-                "the topics {names:?} have partitions without a leader after {} s",
-                ADMIN_TIMEOUT.as_secs()
-            );
-        }
-        std::thread::sleep(RETRY_PAUSE);
-    }
-}
-
+/// The end offsets of a topic's first `partitions`, for a reader with this isolation level.
 pub async fn log_end_offsets(
     bootstrap: &Bootstrap,
-    settings: &Settings,
     topic: &str,
     partitions: i32,
-) -> anyhow::Result<BTreeMap<i32, i64>> {
-    let config = config(bootstrap, settings);
-    let topic = topic.to_owned();
-    tokio::task::spawn_blocking(move || {
-        let consumer: BaseConsumer = config.create().context("cannot create a Kafka consumer")?;
-        (0..partitions)
-            .map(|partition| {
-                let (_, end) = fetch_watermarks_with_retry(&consumer, &topic, partition)
-                    .with_context(|| {
-                        format!("cannot fetch the end offset of {topic}-{partition}")
-                    })?;
-                Ok((partition, end))
-            })
-            .collect()
-    })
-    .await
-    .context("the end offset lookup panicked")?
+    isolation: Isolation,
+) -> Result<BTreeMap<i32, i64>> {
+    list_offsets(bootstrap, topic, partitions, LATEST, isolation).await
 }
 
-/// Blocks the calling thread.
-pub(crate) fn log_start_offsets(
-    config: &ClientConfig,
+pub(crate) async fn log_start_offsets(
+    bootstrap: &Bootstrap,
     topic: &str,
     partitions: i32,
-) -> anyhow::Result<Vec<i64>> {
-    let consumer: BaseConsumer = config.create().context("cannot create a Kafka consumer")?;
-    let starts = (0..partitions)
-        .map(|it| fetch_watermarks_with_retry(&consumer, topic, it).map(|(start, _)| start));
-    starts
-        .collect::<Result<_, _>>()
-        .with_context(|| format!("cannot fetch the start offsets of {topic}"))
+) -> Result<Vec<i64>> {
+    let starts = list_offsets(bootstrap, topic, partitions, EARLIEST, Isolation::Committed).await?;
+    Ok(starts.into_values().collect())
 }
 
-/// Fetches a partition's start and end offsets. Retries on errors, because the leader of a new
-/// partition may not have received the metadata update yet.
-fn fetch_watermarks_with_retry(
-    consumer: &BaseConsumer,
+async fn list_offsets(
+    bootstrap: &Bootstrap,
     topic: &str,
-    partition: i32,
-) -> Result<(i64, i64), KafkaError> {
-    let deadline = Instant::now() + ADMIN_TIMEOUT;
+    partitions: i32,
+    timestamp: i64,
+    isolation: Isolation,
+) -> Result<BTreeMap<i32, i64>> {
+    let mut client = connect(bootstrap).await?;
+    let mut metadata = wait_for_leaders(&mut client, topic, partitions as usize).await?;
+    metadata.topics[0].partitions.retain(|it| it.partition_index < partitions);
+    let offsets = client.wait_for_all_offsets(&metadata, timestamp, isolation).await?;
+    Ok(offsets.into_iter().map(|((_, partition), offset)| (partition, offset)).collect())
+}
+
+/// Retries, because the brokers may still be starting.
+async fn connect(bootstrap: &Bootstrap) -> Result<Client> {
+    let deadline = Instant::now() + WAIT_MAX;
     loop {
-        match consumer.fetch_watermarks(topic, partition, ADMIN_TIMEOUT) {
-            Ok(offsets) => return Ok(offsets),
-            Err(error) if Instant::now() >= deadline => return Err(error),
-            Err(_) => std::thread::sleep(RETRY_PAUSE),
+        match Client::connect(bootstrap).await {
+            Err(_) if Instant::now() < deadline => tokio::time::sleep(RETRY_PAUSE).await,
+            result => return result,
         }
+    }
+}
+
+/// Returns a topic's metadata once it has at least `partitions_min` partitions, all with a leader.
+async fn wait_for_leaders(
+    client: &mut Client,
+    topic: &str,
+    partitions_min: usize,
+) -> Result<MetadataResponse> {
+    let deadline = Instant::now() + WAIT_MAX;
+    loop {
+        let metadata = client.metadata(Some(&[topic.to_owned()])).await?;
+        if let [found] = &metadata.topics[..]
+            && found.error_code == 0
+            && found.partitions.len() >= partitions_min
+            && found.partitions.iter().all(|it| it.leader_id >= 0)
+        {
+            return Ok(metadata);
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "topic '{topic}' has partitions without a leader after {} s",
+            WAIT_MAX.as_secs()
+        );
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }

@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use admin_client::Bootstrap;
+use admin_client::{Bootstrap, Isolation};
 use anyhow::{Context, bail, ensure};
 use history::{
     ClientAction, FinalReadCoverage, History, InternedPartitionId, MissingRecord, Verdict,
@@ -305,9 +305,9 @@ impl RunningWorkload {
         let partitions = counts[0];
         let first_offsets = client::log_end_offsets(
             &options.bootstrap,
-            &options.client,
             &options.topic,
             partitions,
+            Isolation::Committed,
         )
         .await?;
 
@@ -593,20 +593,19 @@ async fn final_read(
     if run.abandoned.load(Ordering::Relaxed) {
         return Ok((log, ReadOutcome::Complete));
     }
-    let (run, value_bytes) = (run.clone(), options.value_bytes);
-    tokio::task::spawn_blocking(move || {
-        let end =
-            crate::final_read::read_topic(config.clone(), &topic, &extents, limit, |message| {
-                log.record_consumed(message);
-            })?;
+    let read = tokio::task::spawn_blocking(move || {
+        let end = crate::final_read::read_topic(config, &topic, &extents, limit, |message| {
+            log.record_consumed(message);
+        })?;
         log.finish_poll_operation();
-        if retention.may_delete(run.clock.now_us()) {
-            let mut starts = client::log_start_offsets(&config, &topic, run.partitions)?;
-            evidence::cap_log_starts_by_retention(&run, retention, value_bytes, &mut starts);
-            (0..).zip(starts).for_each(|(key, start)| log.push(ClientAction::LogStart(key, start)));
-        }
-        Ok((log, end))
-    })
-    .await
-    .context("the final read crashed")?
+        anyhow::Ok((log, end))
+    });
+    let (mut log, end) = read.await.context("the final read crashed")??;
+    if retention.may_delete(run.clock.now_us()) {
+        let mut starts =
+            client::log_start_offsets(&options.bootstrap, &options.topic, run.partitions).await?;
+        evidence::cap_log_starts_by_retention(run, retention, options.value_bytes, &mut starts);
+        (0..).zip(starts).for_each(|(key, start)| log.push(ClientAction::LogStart(key, start)));
+    }
+    Ok((log, end))
 }

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use admin_client::Isolation;
 use anyhow::Context;
 use history::{
     ClientAction, InternedPartitionId, Operation, OperationOutcome, RequestTimeSpan, SentRecord,
@@ -249,14 +250,12 @@ pub(super) async fn wait_until_transactions_end(
     let deadline = Instant::now()
         + TRANSACTION_TIMEOUT
         + Duration::from_millis(options.final_read_timeout_ms.into());
-    let list = |isolation: &'static str| async move {
-        let mut settings = options.client.clone();
-        settings.push(("isolation.level".into(), isolation.into()));
-        client::log_end_offsets(&options.bootstrap, &settings, &options.topic, partitions).await
+    let list = |isolation| {
+        client::log_end_offsets(&options.bootstrap, &options.topic, partitions, isolation)
     };
-    let ends = list("read_uncommitted").await?;
+    let ends = list(Isolation::Uncommitted).await?;
     loop {
-        let offsets = list("read_committed").await?.into_iter();
+        let offsets = list(Isolation::Committed).await?.into_iter();
         let settled: Vec<ClientAction> = offsets
             .map(|(index, stable)| ClientAction::Settled {
                 key: index as InternedPartitionId,
