@@ -7,7 +7,6 @@ use std::fmt::{self, Write};
 
 use crate::report::{MetricRow, Report, Verdict};
 use crate::scenario::BetterDirection;
-use crate::workload::QUIET_S;
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -156,51 +155,22 @@ impl Report {
         let warm_up = self.warm_up_s.iter().zip([&self.janus].into_iter().chain(&self.peer));
         let warm_up: Vec<String> =
             warm_up.map(|(time, who)| format!("{time} s for {who}")).collect();
-        let turns = self.turns;
-        writeln!(f, "\n## Method\n")?;
         writeln!(
             f,
-            "- Rounds: {turns}, in the order A B B A ... Values and ratios are medians across \
-             rounds. A ratio above 1 favors the first cluster.\n- Warm-up time: {}. The \
-             cluster that is not being measured is paused with SIGSTOP, so it keeps its memory \
-             and compiled code but uses no CPU.",
+            "\n## Method\n\nRounds: {}. Warm-up time: {}. Values and ratios are medians across \
+             rounds. A ratio above 1 favors the first cluster. See docs/benchmarks/README.md for \
+             the method of each scenario.",
+            self.turns,
             warm_up.join(", "),
         )?;
-        if self.rows.iter().any(|row| row.scenario.starts_with("queue-")) {
-            writeln!(f, "\n{}", crate::queues::METHOD)?;
+        if self.rows.iter().any(|row| row.scenario.starts_with("replay-")) {
+            writeln!(
+                f,
+                "\nThe topic, producer and consumer settings below do not apply to the `replay-*` \
+                 scenarios."
+            )?;
         }
-        let is_replay = |row: &MetricRow| row.scenario.starts_with("replay-");
-        if self.rows.iter().any(is_replay) {
-            writeln!(f, "\n{}", crate::replay::METHOD)?;
-            if self.rows.iter().all(is_replay) {
-                return Ok(());
-            }
-            writeln!(f, "\nThe other scenarios:\n")?;
-        }
-        writeln!(
-            f,
-            "- After resuming a cluster, the harness waits for all \
-             replicas to be in sync and sends 200 MB.\n- Each cluster has three brokers and \
-             three controllers or ZooKeeper servers. Both use the same librdkafka client, with \
-             one producer and one consumer in one process. Records are JSON with about 50 % \
-             random text. 1 GB is 10^9 bytes of record values.\n- Server CPU is the user and \
-             system time of all brokers and controllers (/proc/PID/stat), from the first record \
-             produced to the last record consumed. ZooKeeper and the client are reported \
-             separately. Memory is the proportional set size. Latency is measured from the \
-             scheduled send time to delivery to the consumer.\n- Before a load of a fixed size, the \
-             harness fills four times that much page cache, up to 4 GiB, and frees it as the load \
-             proceeds, so that fewer writes wait for a hypervisor to provide pages. The floor gets \
-             the same.\n- The consumer verifies sequence \
-             numbers in every partition. A lost, duplicated or reordered record invalidates the \
-             round and fails the run.\n- Cold start is the time from process start, with \
-             formatted disks, until all replicas acknowledge a record in a new topic. Idle \
-             memory and CPU are measured after {QUIET_S} s of inactivity: on a new cluster in \
-             `cold-start`, and after the preceding workloads in `idle`.\n- The partitions \
-             scenario runs on warm clusters after a six-minute pause, because ext4 without a \
-             journal creates files slowly after recent deletions. Topics from earlier rounds are \
-             kept for the same reason. The producer already has a producer ID and has sent a \
-             record to another topic."
-        )
+        Ok(())
     }
 }
 

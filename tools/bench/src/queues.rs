@@ -23,12 +23,6 @@ use crate::probe::BenchmarkTopic;
 use crate::scenario::{Metric, QueueWorkload, Scenario};
 use crate::workload::{Measurement, WorkloadSizes, load_of};
 
-pub(crate) const METHOD: &str = "\
-The `queue-*` scenarios use records of 100 bytes, and the share consumer of `janus consume`. Four consumers each fetch up to 500 \
-records, and acknowledge them with the next fetch. The measurement begins 12 s after they have joined, when all have their \
-partitions. A backlog is written beforehand, so the server CPU is that of delivering and acknowledging. It is an error if a record \
-is not delivered, or is delivered again without a release.";
-
 /// More than two heartbeat intervals, after which every member has its final assignment.
 const JOIN_TIME: Duration = Duration::from_secs(12);
 const LATENCY_RATE: u64 = 5_000;

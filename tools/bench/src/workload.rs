@@ -13,7 +13,7 @@ pub(crate) const SYNCED: &[(&str, &str)] = &[("flush.messages", "1")];
 /// How many seconds without traffic make a cluster count as idle. Brokers evict their cache of
 /// recently appended records a few seconds after traffic stops, and jemalloc releases that memory
 /// within ten more seconds.
-pub(crate) const QUIET_S: u64 = 25;
+const QUIET_S: u64 = 25;
 
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -26,31 +26,6 @@ use crate::probe::TopicCleanup;
 use crate::scenario::{Metric, MetricValues, PreEncodedWorkload, ReadChecks};
 use crate::workload::{Measurement, WorkloadSizes};
 
-pub(crate) const METHOD: &str = "\
-The `replay-*` scenarios:
-
-- The servers are pinned to one half of the cores, and the client to the other. There is one controller and one broker, \
-or three brokers for `replay-replication`.
-- The warm-up repeats the selected scenarios. It lasts a fifth of the warm-up time for each scenario with one broker, and the \
-whole warm-up time for `replay-replication`. The first load after a pause is discarded.
-- Server CPU is the user and system time of the brokers and the controller, including a JIT compiler. Kafka's brokers have a heap of 1 GB.
-- `replay-throughput` and `replay-catch-up` use batches of 128 records of 1 KiB, and `replay-records` 1,000 records of 100 bytes. \
-A round sums three topics with 10^9 bytes of values each. The other two send one 100-byte record per request for 5 s.
-- The topic, producer and consumer settings below do not apply. A topic has 12 partitions, a replica on every broker, and \
-file.delete.delay.ms=0.
-- Each broker has 4 connections. A connection keeps five Produce requests in flight, each with \
-one uncompressed batch, acks=all and no producer ID. The client checks the offset in every response.
-- Kafka handles one request of a connection at a time, while Janus appends the next batch during replication. With so few \
-connections, that favors Janus in `replay-replication`.
-- `replay-catch-up` reads each topic four times, without fetch sessions. A connection has one Fetch request in flight, \
-for 1 MiB per partition. The client checks the offsets and \
-the stored CRC of every batch, and the contents of the first batch of each partition in a response.
-- `replay-first-read` and `replay-copied-read` are the same, with Janus's janus.fetch.check.expiration.ms set to 100, which is less than \
-a pass takes, and to 0.
-- The floor is a thread on the servers' cores that runs right after the load. For writes, it receives the same batches on one \
-connection, computes their CRCs, appends them and responds. For reads, it only calls sendfile.
-- The harness frees used page cache as the writes proceed, so that they do not wait for a hypervisor to provide pages.";
-
 /// A bulk measurement adds up the bytes and times of this many topics. One topic takes only about
 /// a second, which is too short to measure reliably.
 const BULK_TOPICS: usize = 3;
