@@ -2,8 +2,11 @@
 //! healthy one.
 
 use std::fmt::{Debug, Display};
-use std::hash::{Hash, Hasher};
+use std::hash::Hash;
 use std::time::Instant;
+
+use indexmap::IndexSet;
+use rustc_hash::FxBuildHasher;
 
 /// A state machine to explore.
 pub(crate) trait Model {
@@ -53,83 +56,31 @@ struct ExplorationResult {
 
 /// The visited states, numbered and indexed by hash.
 struct VisitedStates<S> {
-    all: Vec<S>,
+    all: IndexSet<S, FxBuildHasher>,
     parents: Vec<u32>,
-    table: Vec<u32>,
 }
 
-const FREE: u32 = u32::MAX;
+const NO_PARENT: u32 = u32::MAX;
 
-impl<S: Copy + Eq + Hash> VisitedStates<S> {
-    fn new() -> Self {
-        Self { all: Vec::new(), parents: Vec::new(), table: vec![FREE; 1 << 16] }
-    }
-
-    /// Adds `state` to the visited states. Returns its index, and whether it is new.
-    fn insert(&mut self, state: S, parent: u32) -> (u32, bool) {
-        if self.all.len() * 2 > self.table.len() {
-            let mut table = vec![FREE; self.table.len() * 2];
-            for (number, state) in self.all.iter().enumerate() {
-                let mut slot = slot(state, table.len());
-                while table[slot] != FREE {
-                    slot = (slot + 1) % table.len();
-                }
-                table[slot] = number as u32;
-            }
-            self.table = table;
+impl<S: Eq + Hash> VisitedStates<S> {
+    /// Adds `state` to the visited states, and returns its index.
+    fn insert(&mut self, state: S, parent: u32) -> u32 {
+        let (number, is_new) = self.all.insert_full(state);
+        if is_new {
+            self.parents.push(parent);
         }
-        let mut slot = slot(&state, self.table.len());
-        loop {
-            match self.table[slot] {
-                FREE => break,
-                number if self.all[number as usize] == state => return (number, false),
-                _ => slot = (slot + 1) & (self.table.len() - 1),
-            }
-        }
-        let number = self.all.len() as u32;
-        self.table[slot] = number;
-        self.all.push(state);
-        self.parents.push(parent);
-        (number, true)
-    }
-}
-
-fn slot<S: Hash>(state: &S, slots: usize) -> usize {
-    let mut hasher = FastHasher(0);
-    state.hash(&mut hasher);
-    (hasher.finish() as usize) & (slots - 1)
-}
-
-/// A quick hash for small states.
-struct FastHasher(u64);
-
-impl Hasher for FastHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        bytes.iter().for_each(|byte| self.write_u8(*byte));
-    }
-    fn write_u8(&mut self, byte: u8) {
-        self.0 = (self.0.rotate_left(5) ^ u64::from(byte)).wrapping_mul(0x517c_c1b7_2722_0a95);
-    }
-    fn write_isize(&mut self, discriminant: isize) {
-        self.write_u8(discriminant as u8);
-    }
-    fn write_usize(&mut self, length: usize) {
-        self.write_u8(length as u8);
-    }
-    fn finish(&self) -> u64 {
-        let mixed = (self.0 ^ (self.0 >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        mixed ^ (mixed >> 29)
+        number as u32
     }
 }
 
 fn explore<M: Model>(model: &M, states_max: usize) -> ExplorationResult {
     let started = Instant::now();
-    let mut states = VisitedStates::new();
+    let mut states = VisitedStates { all: IndexSet::default(), parents: Vec::new() };
     // The graph of steps that the servers take on their own (`StepKind::Program`), as adjacency lists:
     // the successors of state `i` are `targets[first[i]..first[i + 1]]`.
     let (mut first, mut targets) = (Vec::<u32>::new(), Vec::<u32>::new());
     let mut steps = 0;
-    states.insert(model.canonical(&model.initial()), FREE);
+    states.insert(model.canonical(&model.initial()), NO_PARENT);
     let mut next = 0;
     let done = |states: &VisitedStates<M::State>, steps, verdict| ExplorationResult {
         states: states.all.len(),
@@ -152,7 +103,7 @@ fn explore<M: Model>(model: &M, states_max: usize) -> ExplorationResult {
         first.push(targets.len() as u32);
         model.for_each_step(&state, &mut |kind, _, to| {
             steps += 1;
-            let (number, _) = states.insert(model.canonical(&to), next as u32);
+            let number = states.insert(model.canonical(&to), next as u32);
             if kind == StepKind::Program && number != next as u32 {
                 targets.push(number);
             }
@@ -175,7 +126,7 @@ fn explore<M: Model>(model: &M, states_max: usize) -> ExplorationResult {
 /// (`StepKind::Program`).
 fn find_stuck_state<M: Model>(
     model: &M,
-    all: &[M::State],
+    all: &IndexSet<M::State, FxBuildHasher>,
     first: &[u32],
     targets: &[u32],
 ) -> Option<usize> {
@@ -205,7 +156,7 @@ fn find_stuck_state<M: Model>(
 /// The shortest trace to a state, with consistent process IDs across its steps.
 fn shortest_trace<M: Model>(model: &M, states: &VisitedStates<M::State>, to: usize) -> Vec<String> {
     let mut path = vec![to];
-    while states.parents[*path.last().unwrap()] != FREE {
+    while states.parents[*path.last().unwrap()] != NO_PARENT {
         path.push(states.parents[*path.last().unwrap()] as usize);
     }
     path.reverse();
