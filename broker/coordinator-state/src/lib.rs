@@ -11,6 +11,7 @@
 mod cluster;
 mod effects;
 mod setting;
+mod timers;
 
 use bytes::Bytes;
 
@@ -19,6 +20,7 @@ pub use effects::{
     BatchKind, BatchWrite, Effects, Marker, Record, ReplyToken, Trim, WriteError, WriteId,
 };
 pub use setting::BoundedSetting;
+pub use timers::Timers;
 
 /// The state machine of a coordinator for one partition of its internal topic.
 pub trait CoordinatorShard: Sized + Send + 'static {

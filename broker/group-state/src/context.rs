@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use coordinator_state::BatchKind;
+use coordinator_state::{BatchKind, Timers};
 
 use crate::config::Config;
 use crate::job::{Job, JobId, JobInput, Task};
@@ -12,7 +12,7 @@ use crate::member::Member;
 use crate::offsets::OffsetKey;
 use crate::reply::{GroupError, Reply};
 use crate::request::{FetchOffsets, Request};
-use crate::timers::{Timer, Timers};
+use crate::timers::Timer;
 use crate::{BatchWrite, Effects, EventContext, Name, Record, ReplyToken, WriteId};
 
 /// While this many background jobs run, the evaluation of a regular expression is postponed to a
@@ -74,7 +74,7 @@ pub(crate) struct Context {
     pub(crate) monotonic_ms: i64,
     /// Wall-clock time, used for timestamps that are stored in records or compared with them.
     pub(crate) wall_ms: i64,
-    pub(crate) timers: Timers,
+    pub(crate) timers: Timers<Timer>,
     /// A counter that is incremented whenever topics, configurations or ACLs may have changed.
     pub(crate) metadata_version: u64,
     pub(crate) jobs_running: usize,

@@ -11,7 +11,7 @@ use std::mem::take;
 use bytes::Bytes;
 use coordinator_state::{
     BatchKind, BatchWrite, CoordinatorShard, EventContext, Marker, Record, Rejection,
-    ReplayedRecord, ReplyToken, WriteError, WriteId,
+    ReplayedRecord, ReplyToken, Timers, WriteError, WriteId,
 };
 use kafka::ErrorCode;
 use mutants::Mutant;
@@ -20,7 +20,7 @@ use crate::config::Config;
 use crate::messages::{BrokerTask, Operation, Reply, Request, Response, TaskResult, WriteMarkers};
 use crate::metadata::{Name, State, TransactionMetadata, TransactionProtocol};
 use crate::records::{self, RecordError};
-use crate::timers::{Timer, Timers};
+use crate::timers::Timer;
 use crate::transitions::{self, Decision, TransitionInputs};
 
 const TRANSACTION_VERSION: &str = "transaction.version";
@@ -57,7 +57,7 @@ pub struct Coordinator {
     state_bytes: usize,
     /// The last warning that was logged, so that client retries do not log it again.
     warned: Option<String>,
-    timers: Timers,
+    timers: Timers<Timer>,
     effects: Effects,
 }
 
@@ -124,7 +124,7 @@ impl CoordinatorShard for Coordinator {
             if metadata.state == State::Ongoing {
                 self.inherited.insert(id.clone());
                 self.timers
-                    .set(Timer::Transaction(id.clone()), deadline_ms(metadata, event_context));
+                    .schedule(Timer::Transaction(id.clone()), deadline_ms(metadata, event_context));
             } else if metadata.state.is_prepared() {
                 self.busy.insert(id.clone(), OperationQueue::default());
                 if !mutants::active(Mutant::ForgetPrepareOnLoad) {
@@ -135,7 +135,7 @@ impl CoordinatorShard for Coordinator {
                 }
             }
         }
-        self.timers.set(
+        self.timers.schedule(
             Timer::Expiration,
             event_context.monotonic_ms + self.config.expiration_interval_ms,
         );
@@ -264,7 +264,7 @@ impl Coordinator {
             Some(busy) => {
                 busy.queue.push_back((Some(token), operation));
                 let deadline_ms = event_context.monotonic_ms + self.config.queue_timeout_ms;
-                self.timers.set(Timer::Request(token, id.clone()), deadline_ms);
+                self.timers.schedule(Timer::Request(token, id.clone()), deadline_ms);
             }
         }
     }
@@ -316,7 +316,7 @@ impl Coordinator {
             }
             if let Some(token) = token {
                 let deadline_ms = event_context.monotonic_ms + REQUEST_TIMEOUT_MS;
-                self.timers.set(Timer::Request(token, id.clone()), deadline_ms);
+                self.timers.schedule(Timer::Request(token, id.clone()), deadline_ms);
             }
             if !is_final {
                 queue.push_front((token, operation));
@@ -410,7 +410,7 @@ impl Coordinator {
                 self.effects.calls.push(BrokerTask::Markers(markers));
             } else if next.state == State::Ongoing && !was_ongoing {
                 let deadline_ms = event_context.monotonic_ms + i64::from(next.timeout_ms);
-                self.timers.set(Timer::Transaction(id.clone()), deadline_ms);
+                self.timers.schedule(Timer::Transaction(id.clone()), deadline_ms);
             }
             if timed_out {
                 tracing::info!(
@@ -467,7 +467,7 @@ impl Coordinator {
     fn time_out_transaction(&mut self, id: &Name, event_context: &EventContext<'_>) {
         // Re-arm the timer, so that the abort is retried until a Prepare record is replicated.
         self.timers
-            .set(Timer::Transaction(id.clone()), event_context.monotonic_ms + ABORT_RETRY_MS);
+            .schedule(Timer::Transaction(id.clone()), event_context.monotonic_ms + ABORT_RETRY_MS);
         let abort = (None, Operation::TimeOut);
         match self.busy.get_mut(id) {
             None => self.run_operations(id, [abort].into(), None, event_context),
@@ -490,7 +490,7 @@ impl Coordinator {
             EXPIRATIONS_MAX => EXPIRATION_PAUSE_MS,
             _ => self.config.expiration_interval_ms,
         };
-        self.timers.set(Timer::Expiration, event_context.monotonic_ms + pause_ms);
+        self.timers.schedule(Timer::Expiration, event_context.monotonic_ms + pause_ms);
         // Forget the last warning, so that a problem that persists is logged again in each
         // interval.
         self.warned = None;
