@@ -1,11 +1,12 @@
 //! The work that the group coordinator leaves to the broker: computations that are too slow for its
 //! event loop, and calls to the share coordinator.
 
+use kafka::PartitionId;
 use uuid::Uuid;
 
 use crate::assignor::{Assignor, GroupSpec};
 use crate::pattern::{TopicPattern, TopicSearch};
-use crate::{Name, PartitionId, Partitions, TopicNames};
+use crate::{Name, Partitions, TopicNames};
 
 /// Identifies a background job of the group coordinator, so that a group can detect a stale result.
 pub(crate) type JobId = u64;

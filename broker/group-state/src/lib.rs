@@ -74,6 +74,7 @@ mod timers;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kafka::PartitionId;
 use uuid::Uuid;
 
 pub use self::coordinator::{Coordinator, Gauges};
@@ -96,8 +97,6 @@ pub type Name = Arc<str>;
 /// The replies, writes and tasks that the group coordinator produces for one event.
 pub type Effects = ::coordinator_state::Effects<Reply, Task>;
 
-/// A topic id and a partition index.
-pub type PartitionId = (Uuid, i32);
 pub type Partitions = BTreeSet<PartitionId>;
 pub type TopicNames = Arc<BTreeSet<Name>>;
 

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use coordinator_state::{BatchKind, Marker};
+use kafka::PartitionId;
 use uuid::Uuid;
 
 use crate::config::GroupType;
 use crate::pattern::TopicSearch;
 use crate::reply::{GroupError, JoinReply, MemberLeaveResult, PartitionResult, Reply};
-use crate::{Name, PartitionId, Partitions, TopicNames, TopicPartitions};
+use crate::{Name, Partitions, TopicNames, TopicPartitions};
 
 /// The member epoch with which a consumer joins.
 pub const JOIN_EPOCH: i32 = 0;

@@ -35,7 +35,7 @@ pub use partition::{
 };
 pub use ranges::RangeMap;
 pub use records::RecordError;
-pub use session::{FINAL_EPOCH, INITIAL_EPOCH, PartitionId, SessionPartitions, next_epoch};
+pub use session::{FINAL_EPOCH, INITIAL_EPOCH, SessionPartitions, next_epoch};
 pub use settings::{
     COPY_RECORD, DEAD_LETTER_TOPIC, DeliveryConfig, DeliveryLimits, OFFSET_RESET, OffsetReset,
     SettingError,

@@ -2,14 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use uuid::Uuid;
+use kafka::PartitionId;
 
 /// The epochs of the requests that open and close a share session.
 pub const INITIAL_EPOCH: i32 = 0;
 pub const FINAL_EPOCH: i32 = -1;
-
-/// A topic id and a partition index.
-pub type PartitionId = (Uuid, i32);
 
 pub fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)

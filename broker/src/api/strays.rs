@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use conditions::kinds;
 use config::setting;
-use kafka::ErrorCode;
+use kafka::{ErrorCode, PartitionId};
 use metadata::recovery::{RecoveryCommand, RestoreTopic, first_recovered_epoch};
 use metadata::{Command, ReplicaState, Uuid};
 use security::Operation;
@@ -17,7 +17,7 @@ use super::error::ApiError;
 use super::forward::forward;
 use crate::clock::now_ms;
 use crate::condition_source;
-use crate::replica::{ReplicaKey, StrayCommandError, StrayCommands, verify};
+use crate::replica::{StrayCommandError, StrayCommands, verify};
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -140,7 +140,7 @@ fn restore_topic_command(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>, epoch: 
 /// election as leader, so a log never changes within a leader epoch.
 async fn replace_log(
     context: &RequestContext,
-    key: ReplicaKey,
+    key: PartitionId,
     stray: Option<StrayId>,
 ) -> Result<(), ApiError> {
     let staged = run_blocking(context, move |it| it.stage_restore(key, stray)).await?;

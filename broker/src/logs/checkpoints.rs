@@ -8,14 +8,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 
+use kafka::PartitionId;
 use metadata::{TopicPartition, Uuid};
 use mutants::Mutant;
 use partition_log::checkpoint::CheckpointError;
 use partition_log::stray::LogSummary;
 use partition_log::{HighWatermarkFile, Log, LogError, StorageError, checkpoint};
 use util::locks;
-
-use super::placement::ReplicaKey;
 
 /// The topic name and partition index, which are the key in the checkpoint files.
 pub type PartitionName = (String, i32);
@@ -187,14 +186,14 @@ impl LogDirectory {
 
     /// Whether this directory had committed records of the replica, and no power failure can have
     /// brought back an older log of its name since.
-    pub(super) fn had_log_since_boot(&self, key: ReplicaKey) -> bool {
+    pub(super) fn had_log_since_boot(&self, key: PartitionId) -> bool {
         let file = self.high_watermarks();
         file.had_committed_records(key)
             && (self.clean_epoch.is_some() || file.pre_crash_high_watermark(key).is_some())
     }
 
     /// Whether the log with this name is the replica's, but its `partition.metadata` is damaged.
-    pub(super) fn has_damaged_topic_id(&self, key: ReplicaKey, name: &PartitionName) -> bool {
+    pub(super) fn has_damaged_topic_id(&self, key: PartitionId, name: &PartitionName) -> bool {
         let path = self.path_of(name);
         partition_log::has_corrupt_topic_id(&path, key.0)
             || (self.has_synced_log(name) || self.had_log_since_boot(key))

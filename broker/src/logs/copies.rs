@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 
+use kafka::PartitionId;
 use tokio::sync::Notify;
 use util::locks;
 
 use super::budget::NoSpace;
-use super::placement::ReplicaKey;
 
 /// The delay before asking a leader again for a log size that it did not report.
 const RETRY_MS: i64 = 500;
@@ -60,40 +60,40 @@ struct ReReplication {
 
 #[derive(Default)]
 pub struct ReReplications {
-    copies: Mutex<BTreeMap<ReplicaKey, ReReplication>>,
+    copies: Mutex<BTreeMap<PartitionId, ReReplication>>,
     size_needed: Notify,
     open_due: Notify,
     started: Notify,
 }
 
 impl ReReplications {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ReplicaKey, ReReplication>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PartitionId, ReReplication>> {
         locks::strict::lock(&self.copies)
     }
 
     /// Applies `change` to the re-replication state of a lost replica, creating it if needed.
-    fn update<T>(&self, key: ReplicaKey, change: impl FnOnce(&mut ReReplication) -> T) -> T {
+    fn update<T>(&self, key: PartitionId, change: impl FnOnce(&mut ReReplication) -> T) -> T {
         let changed = change(self.lock().entry(key).or_default());
         self.size_needed.notify_one();
         changed
     }
 
-    pub fn is_running(&self, key: ReplicaKey) -> bool {
+    pub fn is_running(&self, key: PartitionId) -> bool {
         self.lock().get(&key).is_some_and(|it| it.deferral.is_none())
     }
 
-    pub(super) fn is_deferred(&self, key: ReplicaKey) -> bool {
+    pub(super) fn is_deferred(&self, key: PartitionId) -> bool {
         self.lock().get(&key).is_some_and(|it| it.deferral.is_some())
     }
 
     /// The replicas being re-replicated, each with the size of the leader's log, or 0 if unknown.
-    pub(super) fn running(&self) -> Vec<(ReplicaKey, u64)> {
+    pub(super) fn running(&self) -> Vec<(PartitionId, u64)> {
         let copies = self.lock();
         let running = copies.iter().filter(|(_, it)| it.deferral.is_none());
         running.map(|(key, it)| (*key, it.leader_bytes.unwrap_or(0))).collect()
     }
 
-    pub fn has_leader_size(&self, key: ReplicaKey) -> bool {
+    pub fn has_leader_size(&self, key: PartitionId) -> bool {
         self.lock().get(&key).is_some_and(|it| it.leader_bytes.is_some())
     }
 
@@ -102,7 +102,7 @@ impl ReReplications {
     }
 
     /// The lost replicas whose leaders should be asked for their log size now, in order.
-    pub fn due_for_size_request(&self, now_ms: i64) -> Vec<ReplicaKey> {
+    pub fn due_for_size_request(&self, now_ms: i64) -> Vec<PartitionId> {
         let copies = self.lock();
         let due = copies.iter().filter(|(_, it)| it.is_due_for_size_request(now_ms));
         due.map(|(key, _)| *key).collect()
@@ -110,7 +110,7 @@ impl ReReplications {
 
     /// Stores the log sizes that a leader returned. A size is `None` if the leader did not report
     /// it for that replica.
-    pub fn set_leader_sizes(&self, sizes: Vec<(ReplicaKey, Option<u64>)>, now_ms: i64) {
+    pub fn set_leader_sizes(&self, sizes: Vec<(PartitionId, Option<u64>)>, now_ms: i64) {
         let mut copies = self.lock();
         for (key, leader_bytes) in sizes {
             let Some(copy) = copies.get_mut(&key).filter(|it| it.is_due_for_size_request(now_ms))
@@ -141,7 +141,7 @@ impl ReReplications {
 
     /// Returns and clears the leader's log size for a replica whose own log was lost. Each attempt
     /// to re-replicate needs a fresh size, because the leader's log changes.
-    pub(super) fn take_leader_size(&self, key: ReplicaKey, now_ms: i64) -> Option<u64> {
+    pub(super) fn take_leader_size(&self, key: PartitionId, now_ms: i64) -> Option<u64> {
         let mut copies = self.lock();
         let copy = copies.get_mut(&key).filter(|it| it.deferral.is_some())?;
         let leader_bytes = copy.leader_bytes.take()?;
@@ -152,13 +152,13 @@ impl ReReplications {
 
     /// Postpones re-replication of a lost log until the size of the leader's log is known. Returns
     /// the latest reason for the postponement.
-    pub(super) fn defer_for_leader_size(&self, key: ReplicaKey) -> ReReplicationDeferral {
+    pub(super) fn defer_for_leader_size(&self, key: PartitionId) -> ReReplicationDeferral {
         self.update(key, |copy| copy.deferral.get_or_insert(ReReplicationDeferral::Unsized).clone())
     }
 
     /// Postpones re-replication of a lost log until there is disk space. Returns false if it was
     /// already postponed for lack of space.
-    pub(super) fn defer_for_space(&self, key: ReplicaKey, error: NoSpace) -> bool {
+    pub(super) fn defer_for_space(&self, key: PartitionId, error: NoSpace) -> bool {
         let before =
             self.update(key, |copy| copy.deferral.replace(ReReplicationDeferral::NoSpace(error)));
         !matches!(before, Some(ReReplicationDeferral::NoSpace(_)))
@@ -166,7 +166,7 @@ impl ReReplications {
 
     /// Marks a lost replica as being re-replicated. `leader_bytes` is the size of the leader's log,
     /// or `None` if re-replication began before a restart.
-    pub(super) fn mark_running(&self, key: ReplicaKey, leader_bytes: Option<u64>) {
+    pub(super) fn mark_running(&self, key: PartitionId, leader_bytes: Option<u64>) {
         self.update(key, |copy| (copy.deferral, copy.leader_bytes) = (None, leader_bytes));
         self.started.notify_one();
     }
@@ -179,7 +179,7 @@ impl ReReplications {
     }
 
     /// Sets whether a copy was refused space. Returns the previous value.
-    pub(super) fn set_refused(&self, key: ReplicaKey, was_refused: bool) -> bool {
+    pub(super) fn set_refused(&self, key: PartitionId, was_refused: bool) -> bool {
         let mut copies = self.lock();
         copies.get_mut(&key).is_some_and(|it| std::mem::replace(&mut it.was_refused, was_refused))
     }
@@ -187,7 +187,7 @@ impl ReReplications {
     /// Backs off after a partly re-replicated log was deleted from `directory` to free space.
     pub(super) fn back_off_after_drop(
         &self,
-        key: ReplicaKey,
+        key: PartitionId,
         directory: PathBuf,
         now_ms: i64,
     ) -> ReReplicationDeferral {
@@ -199,7 +199,7 @@ impl ReReplications {
         })
     }
 
-    pub(super) fn remove(&self, key: ReplicaKey) {
+    pub(super) fn remove(&self, key: PartitionId) {
         self.lock().remove(&key);
     }
 }
@@ -216,7 +216,7 @@ mod tests {
 
     use super::*;
 
-    const KEY: ReplicaKey = (Uuid::nil(), 0);
+    const KEY: PartitionId = (Uuid::nil(), 0);
 
     fn assert_due_at(copies: &ReReplications, due_ms: i64) {
         assert!(copies.due_for_size_request(due_ms - 1).is_empty());

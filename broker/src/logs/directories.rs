@@ -6,13 +6,14 @@ use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use kafka::PartitionId;
 use metadata::Uuid;
 use partition_log::{Host, StorageError};
 use util::locks;
 
 use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName};
 use super::health::DiskHealth;
-use super::placement::{LogDirPlacement, ReplicaKey};
+use super::placement::LogDirPlacement;
 
 /// A replica whose log may be in a directory that has failed while this process was running.
 #[derive(Clone, Copy)]
@@ -30,7 +31,7 @@ pub struct Directories {
     health: Arc<DiskHealth>,
     placement: Mutex<LogDirPlacement>,
     moves: Mutex<()>,
-    lost: Mutex<BTreeMap<ReplicaKey, FailedDirectoryReplica>>,
+    lost: Mutex<BTreeMap<PartitionId, FailedDirectoryReplica>>,
 }
 
 impl Deref for Directories {
@@ -85,32 +86,32 @@ impl Directories {
     }
 
     /// Stops using a failed log directory, and marks the replicas in `keys` as lost with it.
-    pub(super) fn retire_failed_directory(&self, directory: usize, keys: &[ReplicaKey]) {
+    pub(super) fn retire_failed_directory(&self, directory: usize, keys: &[PartitionId]) {
         let replica = FailedDirectoryReplica { directory, is_confirmed: false };
         self.lock_lost().extend(keys.iter().map(|key| (*key, replica)));
         self.placement().retire(directory);
     }
 
-    fn lock_lost(&self) -> MutexGuard<'_, BTreeMap<ReplicaKey, FailedDirectoryReplica>> {
+    fn lock_lost(&self) -> MutexGuard<'_, BTreeMap<PartitionId, FailedDirectoryReplica>> {
         locks::strict::lock(&self.lost)
     }
 
-    pub(super) fn lost_replica(&self, key: ReplicaKey) -> Option<FailedDirectoryReplica> {
+    pub(super) fn lost_replica(&self, key: PartitionId) -> Option<FailedDirectoryReplica> {
         self.lock_lost().get(&key).copied()
     }
 
     /// The replicas in failed directories that the controller may not have marked offline yet.
-    pub fn unconfirmed_offline(&self) -> Vec<ReplicaKey> {
+    pub fn unconfirmed_offline(&self) -> Vec<PartitionId> {
         self.lock_lost().iter().filter(|(_, it)| !it.is_confirmed).map(|(key, _)| *key).collect()
     }
 
     /// Records that the controller has marked a replica in a failed directory as offline.
-    pub fn confirm_offline(&self, key: ReplicaKey) {
+    pub fn confirm_offline(&self, key: PartitionId) {
         self.lock_lost().entry(key).and_modify(|it| it.is_confirmed = true);
     }
 
     /// Stops tracking a replica as lost, once it has a log again or has left this broker.
-    pub(super) fn clear_lost(&self, key: ReplicaKey) {
+    pub(super) fn clear_lost(&self, key: PartitionId) {
         self.lock_lost().remove(&key);
     }
 
@@ -147,12 +148,12 @@ impl Directories {
     }
 
     /// The index of the log directory that holds a replica's open log.
-    pub fn directory_of(&self, key: ReplicaKey) -> Option<usize> {
+    pub fn directory_of(&self, key: PartitionId) -> Option<usize> {
         self.placement().directory_of(key)
     }
 
     /// The replicas that have an open log in the log directory with this index.
-    pub fn keys_in(&self, directory: usize) -> Vec<ReplicaKey> {
+    pub fn keys_in(&self, directory: usize) -> Vec<PartitionId> {
         self.placement().keys_in(directory)
     }
 
@@ -229,7 +230,7 @@ impl Directories {
 
     /// Frees the high watermark file slots of the replicas that are no longer assigned to this
     /// broker.
-    pub(super) fn release_high_watermark_slots(&self, has_left: impl Fn(&ReplicaKey) -> bool) {
+    pub(super) fn release_high_watermark_slots(&self, has_left: impl Fn(&PartitionId) -> bool) {
         for (_, directory) in self.healthy() {
             if let Err(error) = directory.high_watermarks().free_slots(&has_left) {
                 self.health.handle_write_error(&error);

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use kafka::PartitionId;
 use metadata::{ClusterImage, DeletionProof, Record, TopicPartition, Uuid, deletion_proof};
 use mutants::Mutant;
 use partition_log::stray::LogSummary;
@@ -17,7 +18,6 @@ use util::locks;
 
 use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName, name_of};
 use super::directories::Directories;
-use super::placement::ReplicaKey;
 use super::stray_entry::StrayEntry;
 use super::stray_store::{StrayStore, names_in, remove_files_in_background};
 
@@ -34,7 +34,7 @@ pub struct DeletionEvidence<'a> {
 
 /// The log of a replica that was taken out of service.
 pub struct ClosedLog {
-    pub key: ReplicaKey,
+    pub key: PartitionId,
     pub id: TopicPartition,
     /// The index of the log directory that contains the log.
     pub directory: usize,
@@ -94,7 +94,7 @@ impl LogDisposer {
         locks::strict::lock(&self.proofs)
     }
 
-    pub fn last_unclean_election_epoch(&self, (topic_id, partition): ReplicaKey) -> Option<i32> {
+    pub fn last_unclean_election_epoch(&self, (topic_id, partition): PartitionId) -> Option<i32> {
         self.proofs().last_unclean_election_epoch(topic_id, partition)
     }
 

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use kafka::PartitionId;
 use metadata::log_report::{LogEnd, LogState, ReplicaLog};
 use partition_log::PartitionDirectoryKind;
 use strays::Stray;
 
 use super::checkpoints::LogDirectory;
-use super::placement::ReplicaKey;
 
-pub type Inventory = BTreeMap<ReplicaKey, ReplicaLog>;
+pub type Inventory = BTreeMap<PartitionId, ReplicaLog>;
 
 pub(super) fn add_unopened(directories: &[LogDirectory], logs: &mut Inventory) -> io::Result<()> {
     for directory in directories {

@@ -11,6 +11,7 @@
 
 use std::path::PathBuf;
 
+use kafka::PartitionId;
 use mutants::Mutant;
 use partition_log::stray::{self, LogSummary};
 use strays::StrayReason;
@@ -18,7 +19,6 @@ use strays::StrayReason;
 use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName, has_unreadable_topic_id};
 use super::directories::Directories;
 use super::disposal::LogToDispose;
-use super::placement::ReplicaKey;
 use super::stray_entry::StrayEntry;
 use super::stray_store::StrayStore;
 
@@ -54,7 +54,7 @@ impl LogLocator<'_> {
     /// replica's log.
     pub(super) fn locate(
         &self,
-        key: ReplicaKey,
+        key: PartitionId,
         name: &PartitionName,
         chosen: Option<StrayEntry>,
         is_replicated: bool,
@@ -150,7 +150,7 @@ impl LogLocator<'_> {
     /// If another log has this name (`is_name_taken`), the checkpoint entries may be that log's.
     fn may_have_had_log(
         &self,
-        key: ReplicaKey,
+        key: PartitionId,
         name: &PartitionName,
         is_name_taken: bool,
         is_replicated: bool,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use config::{DynamicSettings, Source, setting};
+use kafka::PartitionId;
 use metadata::{BrokerId, ClusterImage, TopicPartition, Uuid};
 use mutants::{Mutant, RecoveryPath};
 use partition_log::{
@@ -24,7 +25,6 @@ use super::inventory::{self, Inventory};
 use super::locating::LogLocator;
 use super::moving::{self, LogDirMove, MoveError};
 use super::opening::{OpenError, OpenRequest, OpenedLog, Opener};
-use super::placement::ReplicaKey;
 use super::restoring::RestoreRequests;
 use super::stray_store::StrayStore;
 use crate::blocking::{self, parallel_map};
@@ -143,7 +143,7 @@ impl LogManager {
     pub fn complete_recovery(
         &self,
         image: &ClusterImage,
-        is_assigned: impl Fn(ReplicaKey) -> bool,
+        is_assigned: impl Fn(PartitionId) -> bool,
         write_checkpoints: impl FnOnce(),
     ) {
         if mutants::active(Mutant::ReplaceUnopened) {
@@ -165,7 +165,7 @@ impl LogManager {
 
     /// Stops using a failed log directory. Close its logs first. `keys` are the replicas whose logs
     /// may be in that directory.
-    pub fn retire_directory(&self, directory: usize, keys: &[ReplicaKey]) {
+    pub fn retire_directory(&self, directory: usize, keys: &[PartitionId]) {
         keys.iter().for_each(|key| self.copies.remove(*key));
         self.strays.forget_directory(&self.directories[directory].path);
         self.directories.retire_failed_directory(directory, keys);
@@ -176,8 +176,8 @@ impl LogManager {
         &self,
         image: &ClusterImage,
         requests: &[OpenRequest<'_>],
-        size_of: &dyn Fn(ReplicaKey) -> u64,
-    ) -> Vec<(ReplicaKey, TopicPartition, Result<OpenedLog, OpenError>)> {
+        size_of: &dyn Fn(PartitionId) -> u64,
+    ) -> Vec<(PartitionId, TopicPartition, Result<OpenedLog, OpenError>)> {
         let is_startup = !self.has_recovered();
         let stores = self.options.last_store.zip(image.lineage.as_ref());
         let locator = LogLocator {
@@ -212,14 +212,14 @@ impl LogManager {
         opened
     }
 
-    fn re_replication_budgets(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Vec<SpaceBudget> {
+    fn re_replication_budgets(&self, size_of: &dyn Fn(PartitionId) -> u64) -> Vec<SpaceBudget> {
         let promised = self.bytes_needed_by_copies(size_of).into_iter().enumerate();
         promised.map(|(at, bytes)| self.health().re_replication_budget(at, bytes)).collect()
     }
 
     /// The disk space available for new replicas: that of the roomiest log directory that may
     /// receive one. A copy that is placed in a smaller one is deleted there, and placed again by its size.
-    pub fn max_spare_bytes(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Option<u64> {
+    pub fn max_spare_bytes(&self, size_of: &dyn Fn(PartitionId) -> u64) -> Option<u64> {
         let budgets = self.re_replication_budgets(size_of);
         let candidates = self.directories.placement().re_replication_candidates();
         let roomy = budget::roomy_among(&budgets, candidates).into_iter();
@@ -244,7 +244,7 @@ impl LogManager {
     }
 
     /// Whether a follower may append `bytes`. An incomplete copy may not use up its directory.
-    pub fn admit_to_copy(&self, key: ReplicaKey, bytes: impl FnOnce() -> u64) -> bool {
+    pub fn admit_to_copy(&self, key: PartitionId, bytes: impl FnOnce() -> u64) -> bool {
         let directory = self.copies.is_running(key).then(|| self.directories.directory_of(key));
         let is_admitted =
             directory.flatten().is_none_or(|at| self.has_room_for_copies(at, bytes()));
@@ -263,7 +263,7 @@ impl LogManager {
     }
 
     /// The disk space that the logs being re-replicated still need, by directory.
-    fn bytes_needed_by_copies(&self, size_of: &dyn Fn(ReplicaKey) -> u64) -> Vec<u64> {
+    fn bytes_needed_by_copies(&self, size_of: &dyn Fn(PartitionId) -> u64) -> Vec<u64> {
         let mut promised = vec![0u64; self.directories.len()];
         for (key, leader_bytes) in self.copies.running() {
             if let Some(at) = self.directories.directory_of(key) {
@@ -278,10 +278,10 @@ impl LogManager {
     /// an open log.
     pub fn begin_move(
         &self,
-        key: ReplicaKey,
+        key: PartitionId,
         id: &TopicPartition,
         to: usize,
-        size_of: &dyn Fn(ReplicaKey) -> u64,
+        size_of: &dyn Fn(PartitionId) -> u64,
     ) -> Result<LogDirMove, MoveError> {
         let promised_bytes = self.bytes_needed_by_copies(size_of)[to];
         self.health()
@@ -293,13 +293,13 @@ impl LogManager {
 
     /// Removes a log from the directory placement, so that a move in progress cannot relocate it,
     /// and returns the index of its log directory. Call it before closing the log.
-    pub fn remove_from_placement(&self, key: ReplicaKey) -> Option<usize> {
+    pub fn remove_from_placement(&self, key: PartitionId) -> Option<usize> {
         self.directories.placement().remove(key)
     }
 
     /// Disposes of the logs of replicas that are no longer assigned to this broker.
     pub fn dispose_closed_logs(&self, image: &ClusterImage, closed: Vec<ClosedLog>) {
-        let keys: BTreeSet<ReplicaKey> = closed.iter().map(|it| it.key).collect();
+        let keys: BTreeSet<PartitionId> = closed.iter().map(|it| it.key).collect();
         let names: BTreeSet<PartitionName> = closed.iter().map(|it| name_of(&it.id)).collect();
         let departures: Vec<_> = closed.into_iter().map(ClosedLog::into_log_to_dispose).collect();
         self.disposer.delete_or_keep_as_strays(image, &departures);
@@ -314,7 +314,7 @@ impl LogManager {
     pub fn dispose_offline_logs(
         &self,
         image: &ClusterImage,
-        gone: &[(ReplicaKey, TopicPartition)],
+        gone: &[(PartitionId, TopicPartition)],
     ) {
         let departures = self.directories.unretired().flat_map(|(at, directory)| {
             gone.iter().map(move |(_, id)| {
@@ -325,7 +325,7 @@ impl LogManager {
         self.forget_replicas(&gone.iter().map(|(key, _)| *key).collect());
     }
 
-    fn forget_replicas(&self, keys: &BTreeSet<ReplicaKey>) {
+    fn forget_replicas(&self, keys: &BTreeSet<PartitionId>) {
         self.directories.release_high_watermark_slots(|key| keys.contains(key));
         for key in keys {
             self.copies.remove(*key);
@@ -336,7 +336,7 @@ impl LogManager {
     /// Removes the marker file that flags a log as being re-replicated. Call it under the
     /// partition's lock, so that a concurrent move between log directories cannot copy the marker.
     /// Pass the result to [`Self::sync_directories_in_background`].
-    pub fn complete_re_replication(&self, key: ReplicaKey, log: &Log) -> PathBuf {
+    pub fn complete_re_replication(&self, key: PartitionId, log: &Log) -> PathBuf {
         self.copies.remove(key);
         if let Err(error) = reserve::unmark_incomplete_replacement(log.directory()) {
             self.health().handle_write_error(&error);
@@ -365,7 +365,7 @@ impl LogManager {
     }
 
     /// The incomplete copies in a directory, those of the largest logs first.
-    pub fn re_replications_in(&self, directory: usize) -> Vec<ReplicaKey> {
+    pub fn re_replications_in(&self, directory: usize) -> Vec<PartitionId> {
         let mut running = self.copies.running();
         running.sort_by_key(|(_, leader_bytes)| std::cmp::Reverse(*leader_bytes));
         let running = running.into_iter().map(|(key, _)| key);
@@ -406,7 +406,7 @@ impl LogManager {
     fn delete_partial_log(
         &self,
         directory: &LogDirectory,
-        key: ReplicaKey,
+        key: PartitionId,
         name: PartitionName,
     ) -> Result<DeletedLog, StorageError> {
         let (path, report) = (directory.path_of(&name), |error: &StorageError| {

@@ -38,7 +38,6 @@ pub use inventory::Inventory;
 pub use manager::{LogManager, LogManagerOptions};
 pub use moving::{LogDirMove, MoveError};
 pub use opening::{OpenError, OpenRequest, OpenedLog};
-pub use placement::ReplicaKey;
 pub use restoring::RestoreRequest;
 pub use stray_entry::StrayEntry;
 pub use stray_store::StrayError;

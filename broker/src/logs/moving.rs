@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kafka::PartitionId;
 use metadata::{TopicPartition, Uuid};
 use mutants::RecoveryPath;
 use partition_log::relocation::{CopyPassPlan, FutureLog, InterruptedMove, ThrottleCallback};
@@ -12,7 +13,6 @@ use partition_log::{HighWatermarkSlot, Log, StorageError};
 use super::budget::NoSpace;
 use super::checkpoints::{CheckpointOffsets, PartitionName, name_of};
 use super::directories::Directories;
-use super::placement::ReplicaKey;
 use super::stray_store::{names_in, remove_files_in_background};
 use crate::clock::now_ms;
 
@@ -43,7 +43,7 @@ pub type SwitchLogFn<'a> =
 /// [`LogDirMove::discard_copy_unless_switched`].
 pub struct LogDirMove {
     directories: Arc<Directories>,
-    key: ReplicaKey,
+    key: PartitionId,
     name: PartitionName,
     to: usize,
     future: FutureLog,
@@ -55,7 +55,7 @@ pub struct LogDirMove {
 impl LogDirMove {
     pub(super) fn begin(
         directories: Arc<Directories>,
-        key: ReplicaKey,
+        key: PartitionId,
         id: &TopicPartition,
         to: usize,
     ) -> Result<Self, StorageError> {

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use kafka::PartitionId;
 use metadata::{BrokerId, TopicPartition, Uuid};
 use mutants::{Mutant, RecoveryPath};
 use partition_log::stray::{self, LogSummary};
@@ -29,7 +30,6 @@ use super::checkpoints::{CheckpointOffsets, PartitionName, name_of};
 use super::copies::{ReReplicationDeferral, ReReplications};
 use super::directories::Directories;
 use super::locating::LogSearchResult;
-use super::placement::ReplicaKey;
 use super::stray_entry::StrayEntry;
 use super::stray_store::{StrayStore, remove_files_in_background};
 use crate::blocking::parallel_map;
@@ -76,7 +76,7 @@ pub enum OpenError {
 
 /// A replica that is assigned to this broker and has no open log.
 pub struct OpenRequest<'a> {
-    pub key: ReplicaKey,
+    pub key: PartitionId,
     pub state: &'a metadata::Partition,
     pub config: LogConfig,
     /// The stray that an operator has selected to replace the log.
@@ -155,7 +155,7 @@ impl Opener<'_> {
         requests: &[OpenRequest<'_>],
         locations: Vec<LogSearchResult>,
         read_budgets: &dyn Fn() -> Vec<SpaceBudget>,
-    ) -> Vec<(ReplicaKey, TopicPartition, Result<OpenedLog, OpenError>)> {
+    ) -> Vec<(PartitionId, TopicPartition, Result<OpenedLog, OpenError>)> {
         let mut budgets = LazySpaceBudgets { read: read_budgets, current: None };
         let (mut openings, mut lost, mut results) = (Vec::new(), Vec::new(), Vec::new());
         for (request, location) in requests.iter().zip(locations) {
@@ -249,7 +249,7 @@ impl Opener<'_> {
     /// was in a lost log directory.
     fn needs_space_check(
         &self,
-        key: ReplicaKey,
+        key: PartitionId,
         name: &PartitionName,
         location: &LogSearchResult,
     ) -> bool {

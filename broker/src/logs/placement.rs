@@ -3,14 +3,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use metadata::Uuid;
-
-/// Identifies a replica by topic id and partition index. A topic id, unlike a topic name, is never
-/// reused.
-pub type ReplicaKey = (Uuid, i32);
+use kafka::PartitionId;
 
 pub(super) struct LogDirPlacement {
-    placed: HashMap<ReplicaKey, usize>,
+    placed: HashMap<PartitionId, usize>,
     /// The number of replicas in each directory.
     counts: Vec<usize>,
     /// The directories in `cordoned.log.dirs`.
@@ -25,23 +21,23 @@ impl LogDirPlacement {
         Self { placed, counts: vec![0; directories], cordoned, retired }
     }
 
-    pub(super) fn directory_of(&self, key: ReplicaKey) -> Option<usize> {
+    pub(super) fn directory_of(&self, key: PartitionId) -> Option<usize> {
         self.placed.get(&key).copied()
     }
 
-    pub(super) fn keys_in(&self, directory: usize) -> Vec<ReplicaKey> {
+    pub(super) fn keys_in(&self, directory: usize) -> Vec<PartitionId> {
         self.placed.iter().filter(|(_, at)| **at == directory).map(|(key, _)| *key).collect()
     }
 
     /// Assigns a replica to a log directory, and returns its previous one.
-    pub(super) fn insert(&mut self, key: ReplicaKey, directory: usize) -> Option<usize> {
+    pub(super) fn insert(&mut self, key: PartitionId, directory: usize) -> Option<usize> {
         let before = self.remove(key);
         self.placed.insert(key, directory);
         self.counts[directory] += 1;
         before
     }
 
-    pub(super) fn remove(&mut self, key: ReplicaKey) -> Option<usize> {
+    pub(super) fn remove(&mut self, key: PartitionId) -> Option<usize> {
         self.placed.remove(&key).inspect(|at| self.counts[*at] -= 1)
     }
 
@@ -87,8 +83,8 @@ impl LogDirPlacement {
 mod tests {
     use super::*;
 
-    fn key(partition: i32) -> ReplicaKey {
-        (Uuid::nil(), partition)
+    fn key(partition: i32) -> PartitionId {
+        (metadata::Uuid::nil(), partition)
     }
 
     /// A test placement in which directory 0 has two replicas, directory 1 has one and 2 has none.

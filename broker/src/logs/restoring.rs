@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
+use kafka::PartitionId;
 use metadata::{BrokerId, ClusterImage};
 use partition_log::Log;
 use strays::StrayId;
@@ -11,7 +12,6 @@ use util::locks;
 use super::checkpoints::{CheckpointOffsets, name_of};
 use super::directories::Directories;
 use super::disposal::ClosedLog;
-use super::placement::ReplicaKey;
 use super::stray_entry::StrayEntry;
 use super::stray_store::{StrayError, StrayStore};
 use crate::clock::now_ms;
@@ -20,7 +20,7 @@ use crate::clock::now_ms;
 /// the current leader lacks. They come from `stray` or, if that is `None`, from this broker's
 /// halted follower. Dropping the value withdraws the request.
 pub struct RestoreRequest {
-    pub key: ReplicaKey,
+    pub key: PartitionId,
     pub stray: Option<StrayId>,
     /// The highest leader epoch found in the log to restore or in the current replica. The unclean
     /// election must start a higher epoch.
@@ -55,7 +55,7 @@ impl RestoreRequests {
 
     /// Removes the pending restore requests for which `image` shows this broker as the uncleanly
     /// elected leader. Returns the strays to restore.
-    pub fn take_elected(&self, image: &ClusterImage) -> Vec<(ReplicaKey, StrayEntry)> {
+    pub fn take_elected(&self, image: &ClusterImage) -> Vec<(PartitionId, StrayEntry)> {
         let is_elected = |it: &RestoreRequest| {
             let topic = image.topic_by_id(&it.key.0);
             let state = topic.and_then(|topic| image.partition(&topic.name, it.key.1));

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
+use kafka::PartitionId;
 use metadata::{ClusterImage, TopicPartition, Uuid};
 use mutants::RecoveryPath;
 use partition_log::stray::{AppendStrayError, LogSummary, SuffixBackupPlan};
@@ -17,7 +18,6 @@ use util::locks;
 use super::budget::{LogCopyPurpose, NoSpace};
 use super::checkpoints::{CheckpointOffsets, PartitionName};
 use super::directories::Directories;
-use super::placement::ReplicaKey;
 use super::stray_entry::StrayEntry;
 
 #[derive(Debug, thiserror::Error)]
@@ -101,7 +101,7 @@ impl StrayStore {
     }
 
     /// The entries of one partition. Blocks.
-    pub fn of_partition(&self, key: ReplicaKey) -> Vec<StrayEntry> {
+    pub fn of_partition(&self, key: PartitionId) -> Vec<StrayEntry> {
         self.adopt_retired_parts();
         // The topic id of an entry is unknown while its files cannot be read.
         for entry in self.filter_map(|it| it.stray.topic_id.is_none().then(|| it.clone())) {
@@ -110,7 +110,7 @@ impl StrayStore {
         self.with_key(key)
     }
 
-    fn with_key(&self, (topic_id, partition): ReplicaKey) -> Vec<StrayEntry> {
+    fn with_key(&self, (topic_id, partition): PartitionId) -> Vec<StrayEntry> {
         let first = StrayId { topic_id: Some(topic_id), partition, ..StrayId::default() };
         let entries = self.lock();
         let own = entries
@@ -169,7 +169,7 @@ impl StrayStore {
     }
 
     /// The partition's strays that may be served again, the most complete one last.
-    pub(super) fn auto_restorable(&self, key: ReplicaKey) -> Vec<StrayEntry> {
+    pub(super) fn auto_restorable(&self, key: PartitionId) -> Vec<StrayEntry> {
         let mut found = self.with_key(key);
         found.retain(|it| it.stray.reason.is_auto_restored() && it.path.is_dir());
         found.sort_by_key(|it| (it.stray.last_epoch, it.stray.end_offset));

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use kafka::Str;
 use kafka::messages::describe_log_dirs::{
     DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
+use kafka::{PartitionId, Str};
 use metadata::{BrokerId, ClusterImage, TopicPartition};
 
-use super::{ReplicaKey, ReplicaManager};
+use super::ReplicaManager;
 use crate::clock::monotonic_ms;
 use crate::control::ImagePublisher;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
@@ -24,8 +24,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The replicas whose log sizes to request from one leader, grouped by topic.
-type ReplicasToQuery = Vec<(ReplicaKey, TopicPartition)>;
-type LeaderLogSizes = Vec<(ReplicaKey, Option<u64>)>;
+type ReplicasToQuery = Vec<(PartitionId, TopicPartition)>;
+type LeaderLogSizes = Vec<(PartitionId, Option<u64>)>;
 
 pub struct LeaderSizeFetcher {
     pub replicas: Arc<ReplicaManager>,
@@ -83,7 +83,7 @@ impl LeaderSizeFetcher {
     }
 }
 
-fn by_leader(image: &ClusterImage, keys: Vec<ReplicaKey>) -> BTreeMap<BrokerId, ReplicasToQuery> {
+fn by_leader(image: &ClusterImage, keys: Vec<PartitionId>) -> BTreeMap<BrokerId, ReplicasToQuery> {
     let mut by_leader: BTreeMap<BrokerId, ReplicasToQuery> = BTreeMap::new();
     for key in keys {
         if let Some(topic) = image.topic_by_id(&key.0)
@@ -96,7 +96,7 @@ fn by_leader(image: &ClusterImage, keys: Vec<ReplicaKey>) -> BTreeMap<BrokerId, 
     by_leader
 }
 
-fn describe_log_dirs_request(wanted: &[(ReplicaKey, TopicPartition)]) -> DescribeLogDirsRequest {
+fn describe_log_dirs_request(wanted: &[(PartitionId, TopicPartition)]) -> DescribeLogDirsRequest {
     let topics = wanted.chunk_by(|a, b| a.1.topic == b.1.topic).map(|of_topic| {
         let partitions = of_topic.iter().map(|(_, id)| id.partition).collect();
         DescribableLogDirTopic { topic: Str::from(&*of_topic[0].1.topic), partitions }
@@ -105,7 +105,7 @@ fn describe_log_dirs_request(wanted: &[(ReplicaKey, TopicPartition)]) -> Describ
 }
 
 fn sizes_from_response(
-    wanted: &[(ReplicaKey, TopicPartition)],
+    wanted: &[(PartitionId, TopicPartition)],
     response: &DescribeLogDirsResponse,
 ) -> LeaderLogSizes {
     let mut reported: BTreeMap<(&str, i32), i64> = BTreeMap::new();

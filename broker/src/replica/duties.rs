@@ -7,9 +7,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
+use kafka::PartitionId;
 use util::locks;
 
-use super::{Partition, ReplicaKey};
+use super::Partition;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Duty {
@@ -36,7 +37,7 @@ impl DutyFlags {
 
     /// Call it under the replica's lock.
     #[inline]
-    pub(super) fn set(&self, duty: Duty, is_due: bool, key: ReplicaKey, queues: &DutyQueues) {
+    pub(super) fn set(&self, duty: Duty, is_due: bool, key: PartitionId, queues: &DutyQueues) {
         if self.has(duty) != is_due {
             self.0[duty as usize].store(is_due, Ordering::Relaxed);
             if is_due {
@@ -47,10 +48,10 @@ impl DutyFlags {
 }
 
 #[derive(Default)]
-pub(super) struct DutyQueues([Mutex<BTreeSet<ReplicaKey>>; DUTIES]);
+pub(super) struct DutyQueues([Mutex<BTreeSet<PartitionId>>; DUTIES]);
 
 impl DutyQueues {
-    fn push(&self, duty: Duty, key: ReplicaKey) {
+    fn push(&self, duty: Duty, key: PartitionId) {
         locks::strict::lock(&self.0[duty as usize]).insert(key);
     }
 
@@ -67,13 +68,13 @@ impl DutyQueues {
     pub(super) fn due(
         &self,
         duty: Duty,
-        find: impl Fn(ReplicaKey) -> Option<Arc<Partition>>,
+        find: impl Fn(PartitionId) -> Option<Arc<Partition>>,
     ) -> Vec<Arc<Partition>> {
         let queue = &self.0[duty as usize];
-        let find_due = |key: ReplicaKey| find(key).filter(|it| it.has_duty(duty));
+        let find_due = |key: PartitionId| find(key).filter(|it| it.has_duty(duty));
         // Appends take the queue's lock, so do not hold it for all lookups.
         let keys = Vec::from_iter(locks::strict::lock(queue).iter().copied());
-        let keep_or_remove = |key: ReplicaKey| {
+        let keep_or_remove = |key: PartitionId| {
             find_due(key).or_else(|| {
                 let mut queue = locks::strict::lock(queue);
                 find_due(key).or_else(|| queue.take(&key).and(None))

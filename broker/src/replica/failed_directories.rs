@@ -13,10 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::setting;
+use kafka::PartitionId;
 use metadata::ReplicaState;
 use tokio::time::{Instant, sleep};
 
-use super::{ReplicaKey, ReplicaManager};
+use super::ReplicaManager;
 use crate::control::Membership;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -73,7 +74,7 @@ impl DirectoryFailureMonitor {
             return;
         }
         let image = self.membership.images.load();
-        let is_offline = |key: &ReplicaKey| {
+        let is_offline = |key: &PartitionId| {
             let state = image.topic_by_id(&key.0).and_then(|it| image.partition(&it.name, key.1));
             state.is_some_and(|it| it.replica_state(me) == ReplicaState::Offline)
         };

@@ -18,11 +18,11 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
-use kafka::ErrorCode;
 use kafka::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic, PartitionData,
     ReplicaState,
 };
+use kafka::{ErrorCode, PartitionId};
 use metadata::BrokerId;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -33,7 +33,7 @@ use self::throttling::{drop_records_without_space, throttle_of};
 use super::fetch_fields::{self, FollowerFields, LeaderFields};
 use super::halted::HaltedFollowers;
 use super::throttles::{FOLLOWER_THROTTLES, ThrottleQueue, Throttles};
-use super::{FollowerLogStart, Partition, ReplicaError, ReplicaKey};
+use super::{FollowerLogStart, Partition, ReplicaError};
 use crate::clock::{monotonic_ms, now_ms};
 use crate::control::ImagePublisher;
 use crate::logs::LogManager;
@@ -70,7 +70,7 @@ pub struct FetcherOptions {
 
 enum AssignmentChange {
     Follow { partition: Arc<Partition>, leader_epoch: i32 },
-    Leave { key: ReplicaKey },
+    Leave { key: PartitionId },
 }
 
 struct FollowedPartition {
@@ -106,16 +106,16 @@ struct Fetcher {
     options: FetcherOptions,
     leader: BrokerId,
     changes: mpsc::Receiver<Vec<AssignmentChange>>,
-    following: BTreeMap<ReplicaKey, FollowedPartition>,
+    following: BTreeMap<PartitionId, FollowedPartition>,
     /// Partitions to name in the next request, because they are new or their position has changed.
-    stale: BTreeSet<ReplicaKey>,
+    stale: BTreeSet<PartitionId>,
     /// Partitions to remove from the leader's session with the next request.
-    forgotten: BTreeSet<ReplicaKey>,
+    forgotten: BTreeSet<PartitionId>,
     /// Partitions whose last fetch failed, and when to try again.
-    retries: BTreeSet<(Instant, ReplicaKey)>,
+    retries: BTreeSet<(Instant, PartitionId)>,
     /// Pending log syncs. Each future resolves to its partition, whose new fetch offset is then
     /// sent in the next Fetch request.
-    flushes: FuturesUnordered<BoxFuture<'static, ReplicaKey>>,
+    flushes: FuturesUnordered<BoxFuture<'static, PartitionId>>,
     /// Partitions that are kept out of the session by each throttle, and when to check again.
     throttled: [ThrottleQueue; FOLLOWER_THROTTLES],
     throttled_until: Option<Instant>,
@@ -183,7 +183,7 @@ enum Event {
     Changes(Option<Vec<AssignmentChange>>),
     Response(Result<FetchResponse, PeerError>),
     RetryDue,
-    Flushed(ReplicaKey),
+    Flushed(PartitionId),
 }
 
 impl Fetcher {
@@ -370,7 +370,7 @@ impl Fetcher {
         self.forgotten.remove(&key);
     }
 
-    fn remove_partition(&mut self, key: ReplicaKey) {
+    fn remove_partition(&mut self, key: PartitionId) {
         self.stale.remove(&key);
         if let Some(following) = self.following.remove(&key)
             && following.in_session
@@ -379,7 +379,7 @@ impl Fetcher {
         }
     }
 
-    fn on_flushed(&mut self, key: ReplicaKey) {
+    fn on_flushed(&mut self, key: PartitionId) {
         if let Some(following) = self.following.get_mut(&key).filter(|it| it.awaits_flush) {
             following.awaits_flush = false;
             following.since_request = self.requests_sent + 1;

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use config::setting;
+use kafka::PartitionId;
 use metadata::features::RELEASE_0_4;
 use metadata::{BrokerId, ClusterImage, Command, ConfigResource};
 use replica_state::FollowerHalt;
@@ -17,7 +18,7 @@ use strays::HaltedFollower;
 use tokio::sync::Notify;
 use util::locks;
 
-use super::{Partition, ReplicaError, ReplicaKey, ReplicaManager, dynamic_settings};
+use super::{Partition, ReplicaError, ReplicaManager, dynamic_settings};
 use crate::control::{Membership, Requester};
 use crate::logs::{LogManager, StrayError};
 
@@ -40,7 +41,7 @@ pub enum HaltError {
 }
 
 /// The halted followers, each with the [`FollowerHalt`] that was last reported for it.
-type Registry = BTreeMap<ReplicaKey, (Arc<Partition>, Option<FollowerHalt>)>;
+type Registry = BTreeMap<PartitionId, (Arc<Partition>, Option<FollowerHalt>)>;
 
 #[derive(Default)]
 pub(super) struct HaltedFollowers {

@@ -10,6 +10,7 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka::PartitionId;
 use metadata::control::AlterPartition;
 use metadata::features::DATA_SAFETY;
 use metadata::{BrokerId, Command, ControlError, ControllerEpoch};
@@ -20,7 +21,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 use util::clock::until_tick;
 
 use super::duties::Duty;
-use super::{FollowerFetchTimes, Partition, ReplicaKey, ReplicaManager};
+use super::{FollowerFetchTimes, Partition, ReplicaManager};
 use crate::clock::monotonic_ms;
 use crate::control::{ActiveControllerClient, COMMANDS_PER_CALL, ImagePublisher, Lease, Requester};
 
@@ -51,14 +52,14 @@ pub struct IsrManager {
     pub wanted: mpsc::Receiver<Arc<Partition>>,
 }
 
-type Partitions = BTreeMap<ReplicaKey, Arc<Partition>>;
+type Partitions = BTreeMap<PartitionId, Arc<Partition>>;
 
 /// The pending ISR proposals, and the follower activity that the ISR task tracks between checks.
 #[derive(Default)]
 struct IsrCheckState {
     /// The ISR proposals that await the controller's response. No other change is proposed for
     /// these partitions meanwhile, because the controller may have committed the pending one.
-    open: BTreeMap<ReplicaKey, (Arc<Partition>, IsrProposal)>,
+    open: BTreeMap<PartitionId, (Arc<Partition>, IsrProposal)>,
     /// Partitions to check again at the next metadata update: a follower has caught up, and may
     /// join the ISR once its broker is active.
     waiting: Partitions,
@@ -238,7 +239,7 @@ impl IsrManager {
     async fn submit_proposals(&self, changes: &mut IsrCheckState) {
         let broker_epoch = *self.broker_epoch.borrow();
         let due = || changes.open.iter().take(COMMANDS_PER_CALL);
-        let keys: Vec<ReplicaKey> = due().map(|(key, _)| *key).collect();
+        let keys: Vec<PartitionId> = due().map(|(key, _)| *key).collect();
         let commands: Vec<Command> = due()
             .map(|((topic_id, partition), (_, proposal))| {
                 Command::AlterPartition(AlterPartition {

@@ -89,5 +89,3 @@ pub use storage_conditions::list_storage_conditions;
 pub use throttles::Throttles;
 pub(crate) use topic_config::dynamic_settings;
 pub use waiting::{ProduceCompletion, ReaderSignal};
-
-pub use crate::logs::ReplicaKey;

@@ -9,12 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use config::{DynamicSettings, setting};
+use kafka::PartitionId;
 use partition_log::relocation::CopyPassPlan;
 use util::locks;
 
+use super::Partition;
 use super::hosted::HostedReplicas;
 use super::states::LocalReplicaStates;
-use super::{Partition, ReplicaKey};
 use crate::blocking;
 use crate::logs::{LogDirMove, LogManager, MoveError};
 
@@ -27,7 +28,7 @@ const PASSES_MAX: usize = 100;
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 struct Move {
-    key: ReplicaKey,
+    key: PartitionId,
     partition: Arc<Partition>,
     /// The index of the destination log directory.
     to: usize,
@@ -37,7 +38,7 @@ struct Move {
 
 #[derive(Default)]
 struct Queue {
-    moves: BTreeMap<ReplicaKey, Arc<Move>>,
+    moves: BTreeMap<PartitionId, Arc<Move>>,
     has_worker: bool,
 }
 
@@ -67,13 +68,13 @@ impl DirectoryMoves {
         locks::strict::lock(&self.queue)
     }
 
-    fn is_in_directory(&self, key: ReplicaKey, directory: usize) -> bool {
+    fn is_in_directory(&self, key: PartitionId, directory: usize) -> bool {
         self.logs.directories().directory_of(key) == Some(directory)
     }
 
     /// Queues a move of the replica to log directory `to`, and cancels any earlier move of it. If
     /// the replica is already in `to`, it stays there.
-    pub fn request_move(self: &Arc<Self>, key: ReplicaKey, to: usize) -> Result<(), MoveError> {
+    pub fn request_move(self: &Arc<Self>, key: PartitionId, to: usize) -> Result<(), MoveError> {
         let partition = self.hosted.get(key).ok_or(MoveError::NoReplica)?;
         let mut queue = self.queue();
         if queue.moves.get(&key).is_some_and(|it| it.to == to) {

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kafka::PartitionId;
 use metadata::{BrokerId, ClusterImage, ConfigResource, Record, Topic, TopicPartition};
 
-use super::ReplicaKey;
 use super::hosted::OfflineReplica;
 
 pub(super) struct ReplicasBeforeUpdate<'a> {
@@ -14,16 +14,16 @@ pub(super) struct ReplicasBeforeUpdate<'a> {
     /// Whether this is the first metadata update since the broker started.
     pub(super) is_startup: bool,
     pub(super) offline: Vec<OfflineReplica>,
-    pub(super) is_open: &'a dyn Fn(ReplicaKey) -> bool,
+    pub(super) is_open: &'a dyn Fn(PartitionId) -> bool,
     /// The open replicas of every topic with this name.
-    pub(super) open_of_topic: &'a dyn Fn(&str) -> Vec<ReplicaKey>,
+    pub(super) open_of_topic: &'a dyn Fn(&str) -> Vec<PartitionId>,
     /// Whether the size of the leader's log is known for a replica. A lost log is re-replicated
     /// only after that size is checked against the free disk space.
-    pub(super) has_copy_size: &'a dyn Fn(ReplicaKey) -> bool,
+    pub(super) has_copy_size: &'a dyn Fn(PartitionId) -> bool,
 }
 
 /// The key of a replica assigned to this broker, and its partition's state in the new metadata.
-pub(super) type AssignedReplica<'a> = (ReplicaKey, &'a metadata::Partition);
+pub(super) type AssignedReplica<'a> = (PartitionId, &'a metadata::Partition);
 
 /// The topics whose configuration may have changed.
 #[derive(Debug)]
@@ -36,12 +36,12 @@ pub(super) enum ReconfiguredTopics {
 #[derive(Debug)]
 pub(super) enum MetadataUpdateStep<'a> {
     /// Disposes of offline replicas that are no longer assigned to this broker.
-    RemoveOffline(Vec<(ReplicaKey, TopicPartition)>),
+    RemoveOffline(Vec<(PartitionId, TopicPartition)>),
     ConfigureThrottles,
     ConfigureBroker,
     /// Closes replicas and disposes of their logs. This step runs before `Open`, because a new log
     /// may need an old log's directory name, or may take over its records under a new topic name.
-    Remove(Vec<ReplicaKey>),
+    Remove(Vec<PartitionId>),
     Open(Vec<AssignedReplica<'a>>),
     /// Applies topic configurations, but does not lower `min.insync.replicas` yet. It runs before
     /// leader and ISR changes, so that a shrunken ISR is checked against a raised minimum.
@@ -108,7 +108,7 @@ pub(super) fn plan_metadata_update<'a>(
 ) -> Vec<MetadataUpdateStep<'a>> {
     let ReplicasBeforeUpdate { me, is_startup, offline, is_open, open_of_topic, has_copy_size } =
         local;
-    let is_assigned = |(topic_id, partition): ReplicaKey, name: &Arc<str>| {
+    let is_assigned = |(topic_id, partition): PartitionId, name: &Arc<str>| {
         image.topics.get(name).is_some_and(|topic| topic.id == topic_id)
             && image.partition(name, partition).is_some_and(|it| it.replicas.contains(&me))
     };
@@ -126,7 +126,7 @@ pub(super) fn plan_metadata_update<'a>(
             partitions.push(id);
         }
     }
-    let mut deleted: BTreeSet<ReplicaKey> = BTreeSet::new();
+    let mut deleted: BTreeSet<PartitionId> = BTreeSet::new();
     for name in &removed_topics {
         deleted.extend(open_of_topic(name).into_iter().filter(|key| !is_assigned(*key, name)));
     }
@@ -238,7 +238,7 @@ mod tests {
     }
 
     fn describe(step: MetadataUpdateStep<'_>) -> String {
-        let (name, keys): (&str, Vec<ReplicaKey>) = match step {
+        let (name, keys): (&str, Vec<PartitionId>) = match step {
             MetadataUpdateStep::RemoveOffline(gone) => {
                 ("RemoveOffline", gone.iter().map(|it| it.0).collect())
             }

@@ -15,13 +15,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka::PartitionId;
 use metadata::{BrokerId, ClusterImage};
 use partition_log::{CompactionOffsets, CorruptRange, Log, RepairBatches, RepairError};
 use tokio::time::Instant;
 
 pub use self::sources::{ANY_REPLICA, read_intact_batches};
 use self::sources::{RepairSources, SourceError};
-use super::{Partition, ReplicaKey, ReplicaManager};
+use super::{Partition, ReplicaManager};
 use crate::blocking;
 use crate::clock::now_ms;
 use crate::control::ImagePublisher;
@@ -62,7 +63,7 @@ impl Repairer {
     /// Repairs corrupt logs as they are reported, until the task is dropped.
     pub async fn run(self) {
         let this = Arc::new(self);
-        let mut attempts: BTreeMap<ReplicaKey, RetryState> = BTreeMap::new();
+        let mut attempts: BTreeMap<PartitionId, RetryState> = BTreeMap::new();
         loop {
             let due = attempts.values().map(|it| it.due).min();
             let partitions: Vec<Arc<Partition>> = tokio::select! {
@@ -87,8 +88,8 @@ impl Repairer {
     async fn run_round(
         &self,
         mut partitions: Vec<Arc<Partition>>,
-        mut before: BTreeMap<ReplicaKey, RetryState>,
-    ) -> BTreeMap<ReplicaKey, RetryState> {
+        mut before: BTreeMap<PartitionId, RetryState>,
+    ) -> BTreeMap<PartitionId, RetryState> {
         let mut sources = RepairSources {
             peer: &self.peer,
             replicas: &self.replicas,

@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use kafka::PartitionId;
 use metadata::{ClusterImage, Uuid};
 use strays::{BrokerStorageReport, StrayId};
 
 use super::halted::HaltError;
-use super::{ReplicaError, ReplicaKey, ReplicaManager};
+use super::{ReplicaError, ReplicaManager};
 use crate::logs::{RestoreRequest, StrayError};
 
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +75,7 @@ impl StrayCommands<'_> {
     }
 
     /// Resumes a halted follower. The records that its leader lacks are first copied to a stray.
-    pub fn resume_halted_follower(&self, key: ReplicaKey) -> Result<(), StrayCommandError> {
+    pub fn resume_halted_follower(&self, key: PartitionId) -> Result<(), StrayCommandError> {
         let partition = self.0.get(key).ok_or(HaltError::NotHalted)?;
         Ok(self.0.halted_followers().save_suffix_and_resume(self.0.logs(), &partition)?)
     }
@@ -83,7 +84,7 @@ impl StrayCommands<'_> {
     /// election. If `stray` is `None`, the election uses the log of the halted local follower.
     pub fn stage_restore(
         &self,
-        key: ReplicaKey,
+        key: PartitionId,
         stray: Option<StrayId>,
     ) -> Result<Arc<RestoreRequest>, StrayCommandError> {
         if matches!(self.0.find(key.0, key.1), Err(ReplicaError::NotLeader)) {

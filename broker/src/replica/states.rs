@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use kafka::PartitionId;
 use metadata::control::SetReplicaState;
 use metadata::features::REPLICA_STATES;
 use metadata::{BrokerId, ClusterImage, Command, ControlError, ReplicaState};
@@ -18,8 +19,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use util::locks;
 
+use super::ReplicaManager;
 use super::hosted::HostedReplicas;
-use super::{ReplicaKey, ReplicaManager};
 use crate::control::{COMMANDS_PER_CALL, Membership, Requester};
 use crate::logs::{DiskStatus, LogManager};
 
@@ -34,7 +35,7 @@ const REJECTED_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct LocalReplicaStates {
     logs: Arc<LogManager>,
     hosted: Arc<HostedReplicas>,
-    changed: Mutex<BTreeSet<ReplicaKey>>,
+    changed: Mutex<BTreeSet<PartitionId>>,
     has_changed: Notify,
     is_reporting: AtomicBool,
 }
@@ -55,13 +56,13 @@ impl LocalReplicaStates {
         self.is_reporting.load(Ordering::SeqCst)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<ReplicaKey>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<PartitionId>> {
         locks::strict::lock(&self.changed)
     }
 
     /// Whether a replica is online, read-only or offline, given the `full` log directories. `None`
     /// while it is being opened or removed.
-    fn state_of(&self, key: ReplicaKey, full: &[usize]) -> Option<ReplicaState> {
+    fn state_of(&self, key: PartitionId, full: &[usize]) -> Option<ReplicaState> {
         if !self.hosted.is_open(key) {
             return self.hosted.is_offline(key).then_some(ReplicaState::Offline);
         }
@@ -71,14 +72,14 @@ impl LocalReplicaStates {
     }
 
     /// Queues a replica whose state may have changed and need reporting to the controller.
-    pub(super) fn mark_changed(&self, key: ReplicaKey) {
+    pub(super) fn mark_changed(&self, key: PartitionId) {
         self.lock().insert(key);
         self.has_changed.notify_one();
     }
 
     /// Queues a report to the controller for each replica whose local state differs from its state
     /// in `published`.
-    pub(super) fn queue_differing(&self, published: Vec<(ReplicaKey, ReplicaState)>) {
+    pub(super) fn queue_differing(&self, published: Vec<(PartitionId, ReplicaState)>) {
         let full = self.logs.health().full_directories();
         for (key, state) in published {
             if self.state_of(key, &full) != Some(state) {
@@ -92,7 +93,7 @@ impl LocalReplicaStates {
 /// different state.
 #[derive(Debug, PartialEq, Eq)]
 struct StateCorrection {
-    key: ReplicaKey,
+    key: PartitionId,
     /// The leader epoch in which the replica state was observed. The controller rejects a report
     /// from an older epoch, because an election since then may have allowed a lost log to be
     /// replaced.
@@ -105,11 +106,11 @@ struct StateCorrection {
 fn take_state_corrections(
     image: &ClusterImage,
     me: BrokerId,
-    due: &mut BTreeSet<ReplicaKey>,
+    due: &mut BTreeSet<PartitionId>,
     count_max: usize,
-    state_of: impl Fn(ReplicaKey) -> Option<ReplicaState>,
+    state_of: impl Fn(PartitionId) -> Option<ReplicaState>,
 ) -> Vec<StateCorrection> {
-    let correct = |key: ReplicaKey| {
+    let correct = |key: PartitionId| {
         let partition = image.partition(&image.topic_by_id(&key.0)?.name, key.1)?;
         let state = state_of(key).filter(|_| partition.replicas.contains(&me))?;
         let correction = StateCorrection { key, leader_epoch: partition.leader_epoch, state };
@@ -125,8 +126,8 @@ pub struct StateReporter {
     health: watch::Receiver<DiskStatus>,
     /// The replicas whose local state (online, read-only or offline) has yet to be compared with
     /// the metadata.
-    due: BTreeSet<ReplicaKey>,
-    rejected: BTreeSet<ReplicaKey>,
+    due: BTreeSet<PartitionId>,
+    rejected: BTreeSet<PartitionId>,
 }
 
 impl StateReporter {
@@ -266,13 +267,13 @@ mod tests {
             image.apply(&Record::from(metadata::Partition { leader_epoch: 3, ..state }));
         }
         image.apply(&Record::Topic(Topic { name: "orders".into(), id: ID, partitions: 5 }));
-        let state_of = |(_, index): ReplicaKey| match index {
+        let state_of = |(_, index): PartitionId| match index {
             0 => Some(ReplicaState::Online),
             3 => None,
             4 => Some(ReplicaState::ReadOnly),
             _ => Some(ReplicaState::Offline),
         };
-        let mut due: BTreeSet<ReplicaKey> = (0..6).map(|index| (ID, index)).collect();
+        let mut due: BTreeSet<PartitionId> = (0..6).map(|index| (ID, index)).collect();
         due.insert((Uuid::nil(), 1));
         for (index, state) in [(1, ReplicaState::Offline), (4, ReplicaState::ReadOnly)] {
             let expected = StateCorrection { key: (ID, index), leader_epoch: 3, state };

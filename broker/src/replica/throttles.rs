@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use config::{DynamicSettings, setting};
+use kafka::PartitionId;
 use metadata::healing::FencingTimes;
 use metadata::healing::throttles::{self, LISTS};
 use metadata::{
@@ -22,7 +23,6 @@ use metadata::{
 use security::{RateLimit, TokenBuckets};
 use util::locks::lock;
 
-use super::ReplicaKey;
 use crate::clock::monotonic_ms;
 
 /// The burst size of the replication throttle, as a duration. One read may transfer the bytes that
@@ -225,35 +225,35 @@ fn now() -> Duration {
 /// The followed partitions that wait for the throttle, in FIFO order and without duplicates.
 #[derive(Default)]
 pub(super) struct ThrottleQueue {
-    order: VecDeque<ReplicaKey>,
-    members: BTreeSet<ReplicaKey>,
+    order: VecDeque<PartitionId>,
+    members: BTreeSet<PartitionId>,
 }
 
 impl ThrottleQueue {
-    pub(super) fn push(&mut self, key: ReplicaKey) {
+    pub(super) fn push(&mut self, key: PartitionId) {
         if self.members.insert(key) {
             self.order.push_back(key);
         }
     }
 
-    pub(super) fn pop(&mut self) -> Option<ReplicaKey> {
+    pub(super) fn pop(&mut self) -> Option<PartitionId> {
         let key = self.order.pop_front()?;
         self.members.remove(&key);
         Some(key)
     }
 
     /// Removes and returns the partitions that `is_done` selects.
-    pub(super) fn take_if(&mut self, is_done: impl Fn(&ReplicaKey) -> bool) -> Vec<ReplicaKey> {
+    pub(super) fn take_if(&mut self, is_done: impl Fn(&PartitionId) -> bool) -> Vec<PartitionId> {
         let taken = Vec::from_iter(self.members.extract_if(.., is_done));
         self.order.retain(|it| self.members.contains(it));
         taken
     }
 
-    pub(super) fn contains(&self, key: &ReplicaKey) -> bool {
+    pub(super) fn contains(&self, key: &PartitionId) -> bool {
         self.members.contains(key)
     }
 
-    pub(super) fn first(&self) -> Option<ReplicaKey> {
+    pub(super) fn first(&self) -> Option<PartitionId> {
         self.order.front().copied()
     }
 }

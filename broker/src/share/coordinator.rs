@@ -5,11 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Settings, setting};
-use kafka::ErrorCode;
+use kafka::{ErrorCode, PartitionId};
 use metadata::{ClusterImage, SHARE_GROUP_STATE_TOPIC};
-use share_state::{
-    Coordinator, CoordinatorConfig, Operation, PartitionId, Reply, Request, SharePartitionKey,
-};
+use share_state::{Coordinator, CoordinatorConfig, Operation, Reply, Request, SharePartitionKey};
 use tokio::sync::mpsc;
 
 use crate::control::ImagePublisher;

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::slice;
 
 use futures::future::join_all;
-use kafka::ErrorCode;
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use kafka::{ErrorCode, PartitionId};
 use metadata::TopicPartition;
-use share_state::PartitionId;
 
 use super::coordinator::partition_of;
 use super::services::Services;

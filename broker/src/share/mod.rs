@@ -27,10 +27,10 @@ use std::sync::Arc;
 
 use conditions::{ConditionList, kinds};
 use config::{Settings, setting};
-use kafka::ErrorCode;
+use kafka::{ErrorCode, PartitionId};
 use metadata::features::SHARE_VERSION;
 use metadata::{ClusterImage, SHARE_GROUP_STATE_TOPIC};
-use share_state::{DeliveryLimits, PartitionId};
+use share_state::DeliveryLimits;
 
 pub use self::coordinator::ShareCoordinator;
 pub use self::dead_letters::DeadLetterTopicError;

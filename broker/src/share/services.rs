@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use config::{Settings, setting};
-use kafka::ErrorCode;
 use kafka::messages::{ListOffsetsRequest, ProduceRequest, ShareFetchRequest};
+use kafka::{ErrorCode, PartitionId};
 use metadata::features::SHARE_VERSION;
 use metadata::{ClusterImage, ConfigResource};
 use share_state::{
-    AcknowledgeError, AcknowledgeType, DeliveryConfig, DeliveryLimits, DroppedRecords, PartitionId,
+    AcknowledgeError, AcknowledgeType, DeliveryConfig, DeliveryLimits, DroppedRecords,
 };
 use telemetry::{Counter, LogRateLimiter};
 use util::locks;

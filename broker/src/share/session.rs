@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use kafka::ErrorCode;
+use kafka::{ErrorCode, PartitionId};
 use metadata::Uuid;
 use share_state::{
-    AcknowledgeError, Acknowledgements, Claim, DeliveryConfig, PartitionId, SessionId,
-    SessionPartitions, SharePartitionKey,
+    AcknowledgeError, Acknowledgements, Claim, DeliveryConfig, SessionId, SessionPartitions,
+    SharePartitionKey,
 };
 use tokio::time::Instant;
 

@@ -47,3 +47,6 @@ pub use offsets_key::OffsetsKey;
 pub use served::{
     SERVED, SupportedApi, api_versions_response, encode_api_versions_fallback, find_supported_api,
 };
+
+/// A topic id and a partition index. A topic id, unlike a topic name, is never reused.
+pub type PartitionId = (uuid::Uuid, i32);

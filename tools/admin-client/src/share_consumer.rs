@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use kafka::ErrorCode;
 use kafka::messages::ShareGroupHeartbeatRequest;
+use kafka::{ErrorCode, PartitionId};
 pub use records::Record;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -72,9 +72,6 @@ pub struct ShareConsumer {
     /// The consumer joins at once, but fetches only from this time on.
     pub fetches_from: Instant,
 }
-
-/// A topic id and a partition index.
-type PartitionId = (Uuid, i32);
 
 /// The assigned partitions, and the address of each partition's leader.
 #[derive(Default)]

@@ -8,11 +8,12 @@ use std::fs::File;
 use std::io::{BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, MetadataExt};
 
+use kafka::PartitionId;
 use metadata::backup::{LogCut, SegmentCut};
 use records::{BatchHeader, BatchReader, HEADER_BYTES};
 
 use crate::error::Error;
-use crate::manifest::{BatchIdentity, LogCopy, PartitionKey, Piece, SegmentCopy};
+use crate::manifest::{BatchIdentity, LogCopy, Piece, SegmentCopy};
 use crate::objects::{BUFFER_BYTES, ObjectWriter};
 
 #[derive(Debug, thiserror::Error)]
@@ -27,7 +28,7 @@ pub(crate) enum CopyError {
 pub(crate) struct LogCopier {
     pub(crate) objects: ObjectWriter,
     /// The newest pieces of each segment, by its base offset.
-    pieces: BTreeMap<(PartitionKey, i64), Vec<Piece>>,
+    pieces: BTreeMap<(PartitionId, i64), Vec<Piece>>,
 }
 
 impl LogCopier {
@@ -40,7 +41,7 @@ impl LogCopier {
         Self { objects, pieces: segments.collect() }
     }
 
-    pub(crate) fn copy(&mut self, key: PartitionKey, cut: &LogCut) -> Result<LogCopy, CopyError> {
+    pub(crate) fn copy(&mut self, key: PartitionId, cut: &LogCut) -> Result<LogCopy, CopyError> {
         let files = cut.segments.iter().map(open).collect::<Result<Vec<_>, _>>()?;
         let (mut segments, mut end_offset) = (Vec::new(), 0);
         for (segment, file) in cut.segments.iter().zip(files) {
@@ -68,7 +69,7 @@ impl LogCopier {
 
     fn copy_segment(
         &mut self,
-        key: PartitionKey,
+        key: PartitionId,
         segment: &SegmentCut,
         mut file: File,
         last_epoch: i32,

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
+use kafka::PartitionId;
 use metadata::backup::MetadataCut;
 use metadata::{ClusterImage, TRANSACTION_STATE_TOPIC};
 use records::BatchHeader;
@@ -60,9 +61,6 @@ pub(crate) struct RetentionDefaults {
     pub(crate) offsets_ms: i64,
 }
 
-/// A topic id and a partition index.
-pub(crate) type PartitionKey = (Uuid, i32);
-
 /// The log of a replica that was in sync.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct LogCopy {
@@ -108,7 +106,7 @@ impl BatchIdentity {
 }
 
 impl LogCopy {
-    pub(crate) fn key(&self) -> PartitionKey {
+    pub(crate) fn key(&self) -> PartitionId {
         (self.topic_id, self.partition)
     }
 
@@ -179,7 +177,7 @@ impl Manifest {
 /// transaction log.
 pub(crate) fn saved_partitions(
     image: &ClusterImage,
-) -> impl Iterator<Item = (PartitionKey, &metadata::Partition)> {
+) -> impl Iterator<Item = (PartitionId, &metadata::Partition)> {
     let topics = image.topics.values().filter(|it| *it.name != *TRANSACTION_STATE_TOPIC);
     topics.flat_map(|topic| {
         image.partitions_of(&topic.name).map(|it| ((topic.id, it.id.partition), &**it))

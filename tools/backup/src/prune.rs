@@ -8,10 +8,11 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use kafka::PartitionId;
 use metadata::{ClusterImage, TopicPartition};
 
 use crate::error::{Error, Result};
-use crate::manifest::{LogCopy, Manifest, PartitionKey, saved_partitions};
+use crate::manifest::{LogCopy, Manifest, saved_partitions};
 use crate::objects::{ObjectWriter, sync};
 use crate::part::Part;
 
@@ -27,7 +28,7 @@ pub(crate) fn prune(
     let (old, kept) = runs.split_at(runs.len().saturating_sub(keep));
     let existing = BTreeMap::from_iter(saved_partitions(image));
     // The copies in the later runs that stay, if they have all their files.
-    let mut later = BTreeMap::<PartitionKey, Vec<LogCopy>>::new();
+    let mut later = BTreeMap::<PartitionId, Vec<LogCopy>>::new();
     let is_whole = |log: &LogCopy| log.objects().all(|it| part.objects.has(it));
     for (_, logs) in kept.iter().filter_map(|it| part.read_run(*it).ok()) {
         logs.into_iter()
@@ -78,7 +79,7 @@ fn reduce(
 }
 
 /// When another part last copied each partition. A part that cannot be read counts for nothing.
-fn copies_in_other_parts(own: &Part, image: &ClusterImage) -> BTreeMap<PartitionKey, Timestamp> {
+fn copies_in_other_parts(own: &Part, image: &ClusterImage) -> BTreeMap<PartitionId, Timestamp> {
     let parts = own.path.parent().and_then(|it| Part::all_in(it).ok()).unwrap_or_default();
     let mut newest = BTreeMap::new();
     for part in parts.iter().filter(|it| it.name() != own.name()) {

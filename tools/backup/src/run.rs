@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use config::directory::{self, ClusterId, DirectoryError};
 use config::{Role, ServerConfig, Settings};
+use kafka::PartitionId;
 use metadata::backup::LAST_BACKUP_FILE;
 use metadata::{ClusterImage, TopicPartition, codec};
 use serde::Serialize;
@@ -18,7 +19,7 @@ use util::clock::now_ms;
 use crate::copy::{CopyError, LogCopier};
 use crate::error::{Error, Result, name_some};
 use crate::expiration::retention_defaults;
-use crate::manifest::{LogCopy, Manifest, PartitionKey, SavedBroker, VERSION, saved_partitions};
+use crate::manifest::{LogCopy, Manifest, SavedBroker, VERSION, saved_partitions};
 use crate::objects::ObjectWriter;
 use crate::pace::Pace;
 use crate::part::Part;
@@ -274,14 +275,14 @@ impl BrokerRun<'_> {
         Ok((SavedBroker { cut, metadata: objects.add_bytes(&records)?, logs, retention }, image))
     }
 
-    async fn copy(&mut self, key: PartitionKey) -> Result<LogCopy, CopyError> {
+    async fn copy(&mut self, key: PartitionId) -> Result<LogCopy, CopyError> {
         let cut = self.broker.log(key).await?.map_err(CopyError::Source)?;
         self.copier.copy(key, &cut)
     }
 }
 
 /// The positions of groups come first, so that few are beyond the logs that are copied after them.
-fn in_sync_replicas(image: &ClusterImage, broker: i32) -> Vec<(PartitionKey, TopicPartition)> {
+fn in_sync_replicas(image: &ClusterImage, broker: i32) -> Vec<(PartitionId, TopicPartition)> {
     let in_sync = saved_partitions(image).filter(|(_, it)| it.has_committed_records(broker));
     let mut replicas: Vec<_> = in_sync.map(|(key, it)| (key, it.id.clone())).collect();
     replicas.sort_by_key(|(_, id)| !metadata::is_internal_topic(&id.topic));

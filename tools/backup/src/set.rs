@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use config::directory::ClusterId;
 use jiff::{SignedDuration, Timestamp};
+use kafka::PartitionId;
 use metadata::backup::{MetadataCut, RestoredEnd};
 use metadata::features::RELEASE_0_5;
 use metadata::healing::FORMER_REPLICATION_FACTOR;
@@ -24,7 +25,7 @@ use uuid::Uuid;
 
 use crate::catalog::{Outline, Run, Runs, Store};
 use crate::error::{Error, Result};
-use crate::manifest::{LogCopy, PartitionKey};
+use crate::manifest::LogCopy;
 use crate::objects::Checksum;
 
 /// The runs of one round of backups start within this time.
@@ -48,7 +49,7 @@ pub struct BackupSet {
     /// The runs that are too many controller failovers away to prove that they have this history.
     unproven: BTreeSet<usize>,
     /// The indexes of a run and of a log in it, best first.
-    copies: BTreeMap<PartitionKey, Vec<(usize, usize)>>,
+    copies: BTreeMap<PartitionId, Vec<(usize, usize)>>,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -300,8 +301,8 @@ fn have_one_history(one: &Lineage, other: &Lineage) -> Option<bool> {
 fn rank_copies(
     runs: &[Run],
     unproven: &BTreeSet<usize>,
-) -> BTreeMap<PartitionKey, Vec<(usize, usize)>> {
-    let mut by_part = BTreeMap::<PartitionKey, BTreeMap<usize, Vec<(usize, usize)>>>::new();
+) -> BTreeMap<PartitionId, Vec<(usize, usize)>> {
+    let mut by_part = BTreeMap::<PartitionId, BTreeMap<usize, Vec<(usize, usize)>>>::new();
     for (index, run) in runs.iter().enumerate() {
         for (at, log) in run.logs.iter().enumerate() {
             by_part.entry(log.key()).or_default().entry(run.part).or_default().push((index, at));

@@ -10,7 +10,7 @@ use connection::{Connection, SaslVersions};
 use grpc::auth::{self, Credentials};
 use kafka::backup::{BackupRequest, BackupResponse};
 use kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
-use kafka::{ErrorCode, Str};
+use kafka::{ErrorCode, PartitionId, Str};
 use metadata::backup::{LogCut, MetadataCut};
 use serde::de::DeserializeOwned;
 use startup::ServerCredentials;
@@ -18,7 +18,6 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{Error, Result};
-use crate::manifest::PartitionKey;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(250);
@@ -61,7 +60,7 @@ impl LocalBroker {
     }
 
     /// The inner error says why the broker has no in-sync log now.
-    pub(crate) async fn log(&mut self, key: PartitionKey) -> Result<Result<LogCut, String>> {
+    pub(crate) async fn log(&mut self, key: PartitionId) -> Result<Result<LogCut, String>> {
         let request = BackupRequest::Log { topic_id: key.0, partition: key.1 };
         let response = self.call(&request).await?;
         match failure(&response) {

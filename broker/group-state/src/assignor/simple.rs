@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use kafka::PartitionId;
+
 use super::GroupSpec;
-use crate::{PartitionId, Partitions};
+use crate::Partitions;
 
 /// Returns the target of each member of `spec`, in order.
 pub(super) fn assign(spec: &GroupSpec) -> Vec<Partitions> {

@@ -8,8 +8,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kafka::PartitionId;
+
 use super::GroupSpec;
-use crate::{PartitionId, Partitions};
+use crate::Partitions;
 
 /// The maximum number of balancing passes. Several can be needed, because balancing one pool
 /// (topics with the same subscribers) can unbalance another. Stopping early leaves a valid but less

@@ -1,11 +1,12 @@
 //! Which offset commits and fetches a consumer group accepts, and which offsets it keeps.
 
 use coordinator_state::ClusterMetadataView;
+use kafka::PartitionId;
 
 use super::ModernGroup;
 use crate::reply::GroupError;
 use crate::request::CommitOffsets;
-use crate::{Name, PartitionId, Partitions};
+use crate::{Name, Partitions};
 
 /// The partitions that are rejected from an otherwise valid offset commit, because their offsets
 /// may belong to a deleted topic of the same name.

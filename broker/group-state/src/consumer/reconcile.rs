@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use coordinator_state::ClusterMetadataView;
+use kafka::PartitionId;
 use mutants::Mutant;
 
 use super::ModernGroup;
 use super::state::{CurrentAssignment, ModernGroupChange, OwnedPartitions, ReconciliationState};
 use crate::config::GroupType;
-use crate::{Name, PartitionId, Partitions};
+use crate::{Name, Partitions};
 
 impl ModernGroup {
     /// Advances a member's assignment. `reported` holds the partitions that the member reports as

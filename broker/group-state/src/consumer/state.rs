@@ -9,10 +9,11 @@ use std::mem::replace;
 use std::sync::Arc;
 
 use coordinator_state::ClusterMetadataView;
+use kafka::PartitionId;
 
 use super::share::StatePartitions;
 use crate::request::Protocol;
-use crate::{Name, PartitionId, Partitions, TopicNames, by_topic};
+use crate::{Name, Partitions, TopicNames, by_topic};
 
 /// The epoch of a group before its first assignment. It is 1 because member epoch 0 means that a
 /// member is joining.

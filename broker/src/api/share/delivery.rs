@@ -9,11 +9,9 @@ use kafka::messages::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareFetchRequest, ShareFetchResponse,
     share_acknowledge, share_fetch,
 };
-use kafka::{ErrorCode, Str};
+use kafka::{ErrorCode, PartitionId, Str};
 use security::Operation;
-use share_state::{
-    AcknowledgeError, Acknowledgements, DeliveryConfig, FINAL_EPOCH, INITIAL_EPOCH, PartitionId,
-};
+use share_state::{AcknowledgeError, Acknowledgements, DeliveryConfig, FINAL_EPOCH, INITIAL_EPOCH};
 
 use super::check_enabled;
 use crate::api::RequestContext;

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ::metadata::{ClusterImage, Uuid};
 use group_state::request::{DeleteShareOffsets, ResetShareOffsets};
-use group_state::{GroupError, Name, PartitionId, Reply, Request, wire};
+use group_state::{GroupError, Name, Reply, Request, wire};
 use kafka::messages::alter_share_group_offsets::*;
 use kafka::messages::delete_share_group_offsets::*;
 use kafka::messages::describe_share_group_offsets::*;
-use kafka::{ErrorCode, Str};
+use kafka::{ErrorCode, PartitionId, Str};
 use share_state::{SharePartitionKey, StateReply};
 
 use super::check_enabled;

@@ -5,13 +5,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use config::{DynamicSettings, setting};
+use kafka::PartitionId;
 use metadata::BrokerId;
 use tokio::sync::mpsc;
 use util::locks;
 
-use super::{
-    AssignmentChange, Fetcher, FetcherOptions, HaltedFollowers, Partition, ReplicaKey, Throttles,
-};
+use super::{AssignmentChange, Fetcher, FetcherOptions, HaltedFollowers, Partition, Throttles};
 use crate::limits::FETCHER_QUEUE;
 use crate::logs::LogManager;
 use crate::peer::PeerOptions;
@@ -36,7 +35,7 @@ pub struct Fetchers {
     pub(super) responses: Arc<Mutex<BTreeMap<BrokerId, i64>>>,
     per_leader: AtomicU32,
     running: Mutex<BTreeMap<FetcherId, mpsc::Sender<Vec<AssignmentChange>>>>,
-    assigned: Mutex<HashMap<ReplicaKey, FetcherId>>,
+    assigned: Mutex<HashMap<PartitionId, FetcherId>>,
 }
 
 impl Fetchers {
@@ -117,7 +116,7 @@ impl Fetchers {
 
 /// Selects the fetcher of a partition by hash. A leader often has every nth partition of a topic,
 /// so a plain remainder would give them all to one fetcher.
-fn fetcher_index((topic_id, partition): ReplicaKey, fetchers: u32) -> u32 {
+fn fetcher_index((topic_id, partition): PartitionId, fetchers: u32) -> u32 {
     const GOLDEN_RATIO: u32 = 0x9e37_79b9;
     let hash = (topic_id.as_u128() as u32)
         .wrapping_add(partition.unsigned_abs())

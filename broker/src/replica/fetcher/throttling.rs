@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kafka::PartitionId;
 use kafka::messages::fetch::PartitionData;
 use tokio::time::Instant;
 
 use super::{
-    Fetcher, FetcherOptions, FollowedPartition, PartitionOutcome, ReplicaKey,
-    STORAGE_ERROR_BACKOFF, Throttles,
+    Fetcher, FetcherOptions, FollowedPartition, PartitionOutcome, STORAGE_ERROR_BACKOFF, Throttles,
 };
 use crate::logs::LogManager;
 use crate::replica::fetch_fields;
@@ -35,7 +35,7 @@ pub(super) fn throttle_of(
 /// returns whether it did. The replica still takes the leader's offsets, which allow its deletion.
 pub(super) fn drop_records_without_space(
     logs: &LogManager,
-    key: ReplicaKey,
+    key: PartitionId,
     following: &FollowedPartition,
     data: &mut PartitionData,
 ) -> bool {
@@ -65,7 +65,7 @@ impl PartitionOutcome {
 impl Fetcher {
     /// Returns the throttled partitions that the next Fetch request may include, with the bytes
     /// that each may fetch. Partitions that exceed their rate wait in a queue.
-    pub(super) fn admit_throttled_partitions(&mut self) -> BTreeMap<ReplicaKey, i32> {
+    pub(super) fn admit_throttled_partitions(&mut self) -> BTreeMap<PartitionId, i32> {
         let mut admitted = BTreeMap::new();
         let delays = (0..FOLLOWER_THROTTLES).filter_map(|at| self.admit(at, &mut admitted));
         self.throttled_until = delays.min().map(|delay| Instant::now() + delay);
@@ -73,19 +73,19 @@ impl Fetcher {
     }
 
     /// Admits the partitions of one throttle. Returns when to check it again if others must wait.
-    fn admit(&mut self, at: usize, admitted: &mut BTreeMap<ReplicaKey, i32>) -> Option<Duration> {
+    fn admit(&mut self, at: usize, admitted: &mut BTreeMap<PartitionId, i32>) -> Option<Duration> {
         let (throttle, queue) = (&self.throttles.followers[at], &mut self.throttled[at]);
         if !throttle.is_configured() && queue.first().is_none() {
             return None;
         }
-        let applies = |key: &ReplicaKey| {
+        let applies = |key: &PartitionId| {
             let following = self.following.get(key);
             following.and_then(|it| throttle_of(&self.throttles, &self.options, it)) == Some(at)
         };
         if throttle.may_exempt() {
             self.stale.extend(queue.take_if(|key| !applies(key)));
         }
-        let queued: Vec<ReplicaKey> = self.stale.extract_if(.., applies).collect();
+        let queued: Vec<PartitionId> = self.stale.extract_if(.., applies).collect();
         queued.iter().for_each(|key| queue.push(*key));
         let allowance = throttle.allowance();
         let mut budget = allowance.unwrap_or(0);

@@ -24,6 +24,7 @@ mod trace;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use kafka::PartitionId;
 use metadata::{BrokerId, TopicPartition, Uuid};
 use partition_log::{
     AppendInfo, HighWatermarkSlot, Log, LogConfig, RemovalReason, RetentionResult, StorageError,
@@ -41,7 +42,7 @@ use self::state::{State, offline_error, perform_effect};
 
 use super::duties::{Duty, DutyFlags};
 use super::waiting::ReaderSignal;
-use super::{Disks, ReplicaError, ReplicaKey};
+use super::{Disks, ReplicaError};
 use crate::clock::monotonic_ms;
 use crate::logs::CheckpointOffsets;
 use crate::metrics::Traffic;
@@ -152,7 +153,7 @@ impl Partition {
         partition
     }
 
-    pub(crate) fn key(&self) -> ReplicaKey {
+    pub(crate) fn key(&self) -> PartitionId {
         (self.topic_id, self.id.partition)
     }
 

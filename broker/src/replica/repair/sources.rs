@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
+use kafka::{ErrorCode, PartitionId};
 use metadata::{BrokerId, ClusterImage};
 use mutants::RecoveryPath;
 use partition_log::{CompactionOffsets, REPAIR_BYTES_MAX, ReadError, RepairBatches, stray};
@@ -15,7 +15,7 @@ use strays::StrayReason;
 use crate::peer::{PeerError, PeerOptions, RoundConnections};
 use crate::replica::fetch_fields::LeaderFields;
 use crate::replica::fetcher::FETCH_VERSION;
-use crate::replica::{Partition, ReplicaError, ReplicaKey, ReplicaManager};
+use crate::replica::{Partition, ReplicaError, ReplicaManager};
 
 /// Kafka's debugging replica id. A Fetch request with this id is served by followers as well as the
 /// leader, up to the log end offset.
@@ -57,7 +57,7 @@ impl SourceError {
 /// - The parts that truncations and repairs have displaced.
 pub fn read_intact_batches(
     replicas: &ReplicaManager,
-    key: ReplicaKey,
+    key: PartitionId,
     offset: i64,
     bytes_max: usize,
 ) -> Result<RepairBatches, ReplicaError> {
@@ -115,7 +115,7 @@ impl RepairSources<'_> {
         &mut self,
         image: &ClusterImage,
         broker: BrokerId,
-        key: ReplicaKey,
+        key: PartitionId,
         offsets: Range<i64>,
     ) -> Result<(RepairBatches, bool), SourceError> {
         let (mut collected, mut compaction, mut offset) = (BytesMut::new(), None, offsets.start);
@@ -156,7 +156,7 @@ impl RepairSources<'_> {
         &mut self,
         image: &ClusterImage,
         broker: BrokerId,
-        key: ReplicaKey,
+        key: PartitionId,
         offsets: Range<i64>,
     ) -> Option<RepairBatches> {
         let (mut corrupt, mut readable, mut copy) = (offsets.start, offsets.end, None);
@@ -178,7 +178,7 @@ impl RepairSources<'_> {
         &mut self,
         image: &ClusterImage,
         broker: BrokerId,
-        (topic_id, partition): ReplicaKey,
+        (topic_id, partition): PartitionId,
         fetch_offset: i64,
     ) -> Result<RepairBatches, SourceError> {
         let wanted = FetchPartition {

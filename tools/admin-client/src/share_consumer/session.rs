@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
-use kafka::ErrorCode;
 use kafka::messages::share_fetch::{
     AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic, PartitionData,
 };
 use kafka::messages::{ShareFetchRequest, ShareFetchResponse};
+use kafka::{ErrorCode, PartitionId};
 use records::{Record, RecordIter};
 
-use super::{Acknowledge, PartitionId, ShareConsumer, ShareHandler};
+use super::{Acknowledge, ShareConsumer, ShareHandler};
 use crate::routing::RETRY_INTERVAL;
 use crate::{CONNECT_TIMEOUT, ClientError, Connection, check_error_code};
 

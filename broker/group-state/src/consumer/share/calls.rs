@@ -7,16 +7,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator_state::ClusterMetadataView;
+use kafka::PartitionId;
 use mutants::Mutant;
 
 use super::partitions::StatePartitions;
+use crate::ReplyToken;
 use crate::config::GroupType;
 use crate::consumer::{ModernGroup, ModernGroupChange};
 use crate::context::Context;
 use crate::job::{JobId, StateCall, StateCallResult, StateChange, Task};
 use crate::reply::{GroupError, Reply};
 use crate::timers::Timer;
-use crate::{PartitionId, ReplyToken};
 
 /// The pause after a failed call.
 const RETRY_BACKOFF_MS: i64 = 500;
