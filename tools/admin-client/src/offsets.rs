@@ -7,9 +7,9 @@ use kafka::ErrorCode;
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka::messages::{ListOffsetsRequest, MetadataResponse};
 
-use crate::Client;
 use crate::routing::RetriableError;
 use crate::snapshot::MetadataSnapshot;
+use crate::{Client, PartitionName};
 
 /// The ListOffsets timestamp for the end offset.
 pub const LATEST: i64 = -1;
@@ -34,8 +34,6 @@ impl Isolation {
     }
 }
 
-/// Topic and partition.
-pub type PartitionName = (String, i32);
 /// The offset or error code of each partition.
 pub type Offsets = BTreeMap<PartitionName, std::result::Result<i64, ErrorCode>>;
 

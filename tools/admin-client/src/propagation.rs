@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use kafka::messages::{MetadataRequest, MetadataResponse};
 
-use crate::snapshot::{MetadataSnapshot, TopicPartition, metadata_request};
-use crate::{Client, Connection, Credentials};
+use crate::snapshot::{MetadataSnapshot, metadata_request};
+use crate::{Client, Connection, Credentials, PartitionName};
 
 /// Maximum wait for a committed metadata change to propagate to a broker.
 pub(crate) const PROPAGATION_MAX: Duration = Duration::from_secs(5);
@@ -15,7 +15,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Replica assignment: the broker IDs of each partition.
-type Assignment = BTreeMap<TopicPartition, Vec<i32>>;
+type Assignment = BTreeMap<PartitionName, Vec<i32>>;
 
 impl Client {
     /// Waits until every broker that responds has the same replica assignment for `topics` as this
@@ -50,6 +50,6 @@ fn assignment(metadata: &MetadataResponse) -> Assignment {
     let metadata = MetadataSnapshot::of(metadata);
     metadata
         .partitions()
-        .map(|(name, it)| ((name.clone(), it.index), it.replicas.clone()))
+        .map(|(name, it)| ((name.to_string(), it.index), it.replicas.clone()))
         .collect()
 }

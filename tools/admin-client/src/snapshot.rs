@@ -9,9 +9,6 @@ use kafka::messages::metadata::{
 use kafka::messages::{MetadataRequest, MetadataResponse};
 use uuid::Uuid;
 
-/// A topic name and a partition index.
-pub type TopicPartition = (Arc<str>, i32);
-
 /// A snapshot of the cluster's brokers, topics and partition leaders.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetadataSnapshot {
@@ -70,9 +67,9 @@ impl MetadataSnapshot {
         topics.flat_map(|(name, topic)| topic.partitions.iter().map(move |it| (name, it)))
     }
 
-    pub fn partition(&self, place: &TopicPartition) -> Option<&Partition> {
-        let partitions = &self.topics.get(&place.0)?.partitions;
-        partitions.iter().find(|it| it.index == place.1)
+    pub fn partition(&self, (topic, index): &(impl AsRef<str>, i32)) -> Option<&Partition> {
+        let partitions = &self.topics.get(topic.as_ref())?.partitions;
+        partitions.iter().find(|it| it.index == *index)
     }
 }
 

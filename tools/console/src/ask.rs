@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_client::groups::Group;
-use admin_client::snapshot::{MetadataSnapshot, TopicPartition};
+use admin_client::snapshot::MetadataSnapshot;
 use admin_client::{Bootstrap, Client, EARLIEST, Pool, Position, Resource};
 use anyhow::{Context, Result};
 use kafka::messages::DescribeLogDirsRequest;
@@ -213,7 +213,7 @@ impl ClusterMonitor {
         pool.learn_brokers(&layout);
         let partitions = topic.partitions.iter();
         let led = partitions.filter_map(|it| Some((it.leader?, (key.clone(), it.index))));
-        let led: Vec<(i32, TopicPartition)> = led.collect();
+        let led = Vec::from_iter(led);
         let first = query_uncommitted_offsets(&pool, led.iter().cloned(), EARLIEST).await;
         let end = query_uncommitted_offsets(&pool, led.into_iter(), admin_client::LATEST).await;
         let behind = match topic.partitions.iter().any(|it| it.is_under_replicated()) {

@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use admin_client::groups::SHARE;
-use admin_client::snapshot::{MetadataSnapshot, TopicPartition, metadata_request};
+use admin_client::snapshot::{MetadataSnapshot, metadata_request};
 use admin_client::{
-    Bootstrap, DiskUsage, Isolation, LATEST, Pool, PoolError, PoolOptions, list_offsets_requests,
-    read_event_histories,
+    Bootstrap, DiskUsage, Isolation, LATEST, PartitionName, Pool, PoolError, PoolOptions,
+    list_offsets_requests, read_event_histories,
 };
 use anyhow::Result;
 use critical_path::find_incidents;
@@ -326,7 +326,7 @@ impl ClusterMonitor {
                 let layout = self.lock_model().layout.clone();
                 pool.learn_brokers(&layout);
                 let leader =
-                    |place: TopicPartition| Some((layout.partition(&place)?.leader?, place));
+                    |place: PartitionName| Some((layout.partition(&place)?.leader?, place));
                 let ends =
                     query_uncommitted_offsets(&pool, urgent.into_iter().filter_map(leader), LATEST)
                         .await;
@@ -443,7 +443,7 @@ async fn watch_broker_liveness(observer: Arc<ClusterMonitor>, id: i32, address: 
 /// respond.
 pub(crate) async fn query_uncommitted_offsets(
     pool: &Pool,
-    partitions: impl Iterator<Item = (i32, TopicPartition)>,
+    partitions: impl Iterator<Item = (i32, (impl AsRef<str> + Ord, i32))>,
     timestamp: i64,
 ) -> EndOffsets {
     query_offsets_with_isolation(pool, partitions, timestamp, Isolation::Uncommitted).await
@@ -452,7 +452,7 @@ pub(crate) async fn query_uncommitted_offsets(
 /// Sends ListOffsets with the given timestamp and isolation level to the partitions' leaders.
 pub(crate) async fn query_offsets_with_isolation(
     pool: &Pool,
-    partitions: impl Iterator<Item = (i32, TopicPartition)>,
+    partitions: impl Iterator<Item = (i32, (impl AsRef<str> + Ord, i32))>,
     timestamp: i64,
     isolation: Isolation,
 ) -> EndOffsets {

@@ -8,7 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use admin_client::snapshot::{MetadataSnapshot, TopicPartition};
+use admin_client::PartitionName;
+use admin_client::snapshot::MetadataSnapshot;
 use util::words::{count_with_noun, duration};
 
 use crate::failovers::{Failover, FailoverMilestone};
@@ -38,10 +39,10 @@ pub(crate) struct BrokerOutage {
     /// Whether a partition had to wait for a leader, even after the broker was fenced.
     was_offline: bool,
     /// The partitions that the broker led before it failed.
-    pub led: BTreeSet<TopicPartition>,
+    pub led: BTreeSet<PartitionName>,
     /// The partitions that had steady traffic before the failure and have had no writes since. The
     /// value is the first end offset seen under the new leader.
-    waiting: BTreeMap<TopicPartition, Option<i64>>,
+    waiting: BTreeMap<PartitionName, Option<i64>>,
     pub new_leaders_ms: Option<u64>,
     pub written_ms: Option<u64>,
     pub back_ms: Option<u64>,
@@ -52,11 +53,11 @@ impl BrokerOutage {
     pub(crate) fn new(
         broker: i32,
         now_ms: u64,
-        led: BTreeSet<TopicPartition>,
+        led: BTreeSet<PartitionName>,
         flows: &BTreeMap<Arc<str>, TopicProduceTracker>,
     ) -> Self {
         let busy = led.iter().filter(|(topic, partition)| {
-            let flow = flows.get(topic);
+            let flow = flows.get(topic.as_str());
             flow.is_some_and(|it| it.was_busy_since(*partition, now_ms.saturating_sub(BUSY_MS)))
         });
         let waiting = busy.map(|place| (place.clone(), None)).collect();
@@ -104,7 +105,7 @@ impl BrokerOutage {
     pub(crate) fn observe_layout(&mut self, now_ms: u64, layout: &MetadataSnapshot, serves: bool) {
         self.led.retain(|place| layout.partition(place).is_some());
         self.waiting.retain(|place, _| self.led.contains(place));
-        let has_leader = |place: &TopicPartition| {
+        let has_leader = |place: &PartitionName| {
             let leader = layout.partition(place).and_then(|it| it.leader);
             leader.is_some_and(|it| it != self.broker || serves)
         };
@@ -136,7 +137,7 @@ impl BrokerOutage {
             return;
         }
         for (partition, offset) in ends {
-            let place = (topic.clone(), *partition);
+            let place = (topic.to_string(), *partition);
             let Some(first) = self.waiting.get_mut(&place) else { continue };
             match *first {
                 // Use the first end offset after the failover only as a baseline, because it may
@@ -153,7 +154,7 @@ impl BrokerOutage {
 
     /// The partitions on which writes have not resumed yet, whose end offsets are polled more
     /// often. Empty once `URGENT_MS` has passed since the failure.
-    pub(crate) fn stalled_partitions(&self, now_ms: u64) -> impl Iterator<Item = &TopicPartition> {
+    pub(crate) fn stalled_partitions(&self, now_ms: u64) -> impl Iterator<Item = &PartitionName> {
         let is_young = now_ms.saturating_sub(self.at_ms) < URGENT_MS;
         self.waiting.keys().filter(move |_| is_young)
     }
@@ -253,7 +254,7 @@ mod tests {
         flow.update_ends_and_count_appended(500, &[(0, 4), (1, 5)]);
         flow.update_ends_and_count_appended(1000, &[(0, 5), (1, 10)]);
         let flows = BTreeMap::from([(orders.clone(), flow)]);
-        let led = BTreeSet::from([0, 1].map(|partition| (orders.clone(), partition)));
+        let led = BTreeSet::from([0, 1].map(|partition| (orders.to_string(), partition)));
         let mut outage = BrokerOutage::new(2, 1500, led, &flows);
         let texts = |outage: &BrokerOutage| {
             let steps = outage.milestones(9_000).into_iter();

@@ -291,7 +291,7 @@ impl ClusterModel {
         outage: Option<&BrokerOutage>,
     ) -> String {
         let is_moved = outage.is_some_and(|outage| {
-            let place = (topic.clone(), partition.index);
+            let place = (topic.to_string(), partition.index);
             partition.leader != Some(outage.broker) && outage.led.contains(&place)
         });
         let letter = |id: &i32| match partition {

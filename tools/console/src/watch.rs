@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use admin_client::DiskUsage;
-use admin_client::snapshot::{MetadataSnapshot, TopicPartition};
+use admin_client::snapshot::MetadataSnapshot;
+use admin_client::{DiskUsage, PartitionName};
 use critical_path::{Incident, IncidentKind};
 use health::{Health, Mode, Status};
 use serde::Serialize;
@@ -152,7 +152,7 @@ pub(crate) struct ClusterModel {
     pub outages: BTreeMap<i32, BrokerOutage>,
     /// For each partition, the broker ID of its previous leader and the time at which that broker
     /// lost leadership.
-    led_before: BTreeMap<TopicPartition, (i32, u64)>,
+    led_before: BTreeMap<PartitionName, (i32, u64)>,
     pub events: EventList,
     pub recorded: ControllerEventReader,
     pub failovers: FailoverList,
@@ -273,7 +273,7 @@ impl ClusterModel {
     }
 
     /// The partitions on which writes have not resumed after a recent failover.
-    pub(crate) fn stalled_partitions(&self, now_ms: u64) -> Vec<TopicPartition> {
+    pub(crate) fn stalled_partitions(&self, now_ms: u64) -> Vec<PartitionName> {
         self.outages.values().flat_map(|it| it.stalled_partitions(now_ms)).cloned().collect()
     }
 
@@ -310,9 +310,9 @@ impl ClusterModel {
 
     /// The partitions that a broker leads or led shortly before the last poll. The time since
     /// that poll does not count, because it depends on the backoff.
-    fn partitions_recently_led_by(&self, broker: i32) -> BTreeSet<TopicPartition> {
+    fn partitions_recently_led_by(&self, broker: i32) -> BTreeSet<PartitionName> {
         let leads = self.layout.partitions().filter(|(_, it)| it.leader == Some(broker));
-        let leads = leads.map(|(topic, it)| (topic.clone(), it.index));
+        let leads = leads.map(|(topic, it)| (topic.to_string(), it.index));
         let lately = |at: u64| self.layout_ms.saturating_sub(at) < SAME_REASON_MS;
         let led = self.led_before.iter().filter(|(_, (id, at))| *id == broker && lately(*at));
         leads.chain(led.map(|(place, _)| place.clone())).collect()
@@ -387,11 +387,10 @@ impl ClusterModel {
         let mut orphans = 0;
         self.led_before.retain(|place, _| new.partition(place).is_some());
         for (topic, partition) in new.partitions() {
-            let place = (topic.clone(), partition.index);
-            let before = old.partition(&place).map(|it| it.leader);
+            let before = old.partition(&(&**topic, partition.index)).map(|it| it.leader);
             let Some(before) = before.filter(|it| *it != partition.leader) else { continue };
             if let Some(before) = before {
-                self.led_before.insert(place, (before, now_ms));
+                self.led_before.insert((topic.to_string(), partition.index), (before, now_ms));
             }
             match partition.leader {
                 None => orphans += 1,

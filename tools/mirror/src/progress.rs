@@ -8,12 +8,11 @@
 
 use std::collections::BTreeMap;
 
+use metadata::TopicPartition;
 use mirror_protocol::{Access, LogPosition};
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::{
-    Cluster, Committed, GROUP_PREFIX, GroupKind, GroupKinds, GroupOffsets, PartitionName,
-};
+use crate::cluster::{Cluster, Committed, GROUP_PREFIX, GroupKind, GroupKinds, GroupOffsets};
 use crate::error::{MirrorError, Result};
 use crate::selection::{Selection, SelectionText};
 
@@ -92,7 +91,7 @@ pub(crate) struct GroupsProgress {
 }
 
 /// The progress of every partition, by its name in the target.
-pub(crate) type MirrorProgress = BTreeMap<PartitionName, Progress>;
+pub(crate) type MirrorProgress = BTreeMap<TopicPartition, Progress>;
 
 /// The latest summary. The copiers of release 0.4 report none.
 pub(crate) fn summary(all: &MirrorProgress) -> Option<&Summary> {
@@ -153,7 +152,7 @@ pub(crate) fn group_of(mirror: &str) -> String {
 pub(crate) async fn load(target: &Cluster, mirror: &str) -> Result<MirrorProgress> {
     let found = target.positions(&[(group_of(mirror), GroupKind::Consumer)].into()).await;
     let offsets = found.into_values().next().transpose()?.unwrap_or_default().offsets;
-    let decode = |(name, it): (PartitionName, Committed)| {
+    let decode = |(name, it): (TopicPartition, Committed)| {
         let progress = serde_json::from_str(&it.metadata).unwrap_or_default();
         (name, Progress { end_offset: it.offset, ..progress })
     };
@@ -199,7 +198,7 @@ mod tests {
             let (groups, selection) =
                 (GroupKinds::from_iter(groups), Selection::new(topics.parse().ok(), None));
             let selected = Some((selection.text(), Selection::default().text()));
-            let each = (0..3).map(|it| (PartitionName::new("t", it), Progress::default()));
+            let each = (0..3).map(|it| (TopicPartition::new("t", it), Progress::default()));
             let mut all = MirrorProgress::from_iter(each);
             attach(&mut all, Summary { selected, ..Summary::default() }, groups.clone());
             for progress in all.values_mut() {

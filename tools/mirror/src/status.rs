@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use metadata::{Mirror, MirrorState, StopReason};
+use metadata::{Mirror, MirrorState, StopReason, TopicPartition};
 use serde::Serialize;
 use util::words::{count_with_noun, duration};
 
-use crate::cluster::PartitionName;
 use crate::progress::{GroupsProgress, Progress};
 
 /// A copier reports at least every 10 s.
@@ -155,12 +154,12 @@ impl TopicStatus {
     pub(crate) fn new(
         mirror: &Mirror,
         partitions: usize,
-        progress: &BTreeMap<PartitionName, Progress>,
-        ends: &BTreeMap<PartitionName, i64>,
+        progress: &BTreeMap<TopicPartition, Progress>,
+        ends: &BTreeMap<TopicPartition, i64>,
         latest_ms: i64,
         now_ms: i64,
     ) -> Self {
-        let name = |index| PartitionName::new(mirror.topic.clone(), index);
+        let name = |index| TopicPartition::new(mirror.topic.clone(), index);
         let known = Vec::from_iter(progress.range(name(0)..=name(i32::MAX)));
         let missing_partitions =
             known.iter().map(|(_, it)| it.missing_partitions).max().unwrap_or(0);
@@ -168,7 +167,7 @@ impl TopicStatus {
             missing_partitions == 0 && mirror.state != MirrorState::Stopped(StopReason::Replaced);
         // Partitions that only the target has are not copied, and have no progress.
         let of_all =
-            |value: &dyn Fn(&PartitionName, &Progress) -> Option<i64>| -> Option<Vec<i64>> {
+            |value: &dyn Fn(&TopicPartition, &Progress) -> Option<i64>| -> Option<Vec<i64>> {
                 known
                     .iter()
                     .map(|(name, it)| value(name, it))

@@ -7,9 +7,10 @@ use kafka::ErrorCode;
 use kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup};
 use kafka::messages::{OffsetCommitRequest, OffsetFetchRequest};
+use metadata::TopicPartition;
 use security::Operation;
 
-use super::{Cluster, Outcomes, PARTITIONS_PER_REQUEST, PartitionName};
+use super::{Cluster, Outcomes, PARTITIONS_PER_REQUEST};
 use crate::error::{MirrorError, Result};
 
 /// Committing this offset leaves the group without one.
@@ -27,14 +28,14 @@ impl Committed {
     }
 }
 
-pub(crate) type GroupOffsets = BTreeMap<PartitionName, Committed>;
+pub(crate) type GroupOffsets = BTreeMap<TopicPartition, Committed>;
 
 /// Where a group continues: its committed offsets, or the start offsets of a share group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Positions {
     pub(crate) offsets: GroupOffsets,
     /// The partitions for which an open transaction has written another offset.
-    pub(crate) unstable: BTreeSet<PartitionName>,
+    pub(crate) unstable: BTreeSet<TopicPartition>,
 }
 
 impl Cluster {
@@ -86,7 +87,7 @@ impl Cluster {
         for topic in &found.topics {
             let name: Arc<str> = (*topic.name).into();
             for it in &topic.partitions {
-                let partition = PartitionName::new(name.clone(), it.partition_index);
+                let partition = TopicPartition::new(name.clone(), it.partition_index);
                 if it.error_code == ErrorCode::UnstableOffsetCommit.code() {
                     positions.unstable.insert(partition);
                     continue;

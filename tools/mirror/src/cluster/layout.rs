@@ -8,13 +8,11 @@ use admin_client::snapshot::{MetadataSnapshot, Topic, metadata_request};
 use futures::future::try_join_all;
 use kafka::ErrorCode;
 use kafka::messages::{MetadataRequest, MetadataResponse};
-use metadata::Uuid;
+use metadata::{TopicPartition, Uuid};
 use mirror_protocol::PartitionId;
 
 use super::Cluster;
 use crate::error::{MirrorError, Result, check};
-
-pub(crate) type PartitionName = metadata::TopicPartition;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Layout {
@@ -49,8 +47,8 @@ pub(crate) struct Located {
 }
 
 impl Located {
-    pub(crate) fn name(&self) -> PartitionName {
-        PartitionName::new(self.topic.clone(), self.id.index)
+    pub(crate) fn name(&self) -> TopicPartition {
+        TopicPartition::new(self.topic.clone(), self.id.index)
     }
 }
 

@@ -24,7 +24,7 @@ use kafka::messages::{OffsetCommitRequest, OffsetFetchRequest};
 pub(crate) use self::group_offsets::{Committed, GroupOffsets, NO_OFFSET, Positions};
 pub(crate) use self::group_settings::GroupSettings;
 pub(crate) use self::groups::{GROUP_PREFIX, GroupKind, GroupKinds, Groups, Outcomes};
-pub(crate) use self::layout::{Layout, Leader, Located, PartitionName, TopicLayout};
+pub(crate) use self::layout::{Layout, Leader, Located, TopicLayout};
 pub(crate) use self::reading::{SourceRange, throttle_time};
 pub(crate) use self::settings::TopicSettings;
 use crate::error::{MirrorError, Result, Side, quoted};

@@ -9,12 +9,11 @@ use kafka::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
     DescribeShareGroupOffsetsResponseGroup,
 };
+use metadata::TopicPartition;
 use mirror_protocol::Failure;
 use security::Operation;
 
-use super::{
-    Cluster, Committed, GroupOffsets, Outcomes, PARTITIONS_PER_REQUEST, PartitionName, Positions,
-};
+use super::{Cluster, Committed, GroupOffsets, Outcomes, PARTITIONS_PER_REQUEST, Positions};
 use crate::error::{MirrorError, Result, quoted};
 
 impl Cluster {
@@ -50,7 +49,7 @@ impl Cluster {
                 if it.start_offset < 0 {
                     check(it.error_code)?;
                 } else {
-                    let partition = PartitionName::new(&*topic.topic_name, it.partition_index);
+                    let partition = TopicPartition::new(&*topic.topic_name, it.partition_index);
                     positions.offsets.insert(partition, Committed::at(it.start_offset));
                 }
             }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use admin_client::{Bootstrap, WaitPolicy};
 use bytes::Bytes;
 use kafka::ErrorCode;
-use metadata::{Mirror, MirrorSource, MirrorState};
+use metadata::{Mirror, MirrorSource, MirrorState, TopicPartition};
 use mirror_protocol::{Append, LogPosition, NewTopic};
 use records::BatchHeader;
 use serde::Serialize;
@@ -16,7 +16,7 @@ use util::words::list;
 
 use super::MirrorAdmin;
 use crate::Selection;
-use crate::cluster::{Committed, GroupKind, Groups, Located, PartitionName};
+use crate::cluster::{Committed, GroupKind, Groups, Located};
 use crate::error::{MirrorError, Result, Side, quoted, retry};
 
 const RETENTION: &str = "retention.ms";
@@ -165,7 +165,7 @@ impl TopicImport {
         let mut groups = Groups::new();
         for GroupOffset { group, partition, offset, metadata } in offsets {
             let committed = Committed { offset: *offset, metadata: metadata.clone() };
-            let name = PartitionName::new(self.mirror.topic.clone(), *partition);
+            let name = TopicPartition::new(self.mirror.topic.clone(), *partition);
             let new = (GroupKind::Consumer, BTreeMap::new());
             groups.entry(group.clone()).or_insert(new).1.insert(name, committed);
         }

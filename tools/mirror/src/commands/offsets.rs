@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use metadata::TopicPartition;
 use serde::Serialize;
 
 use super::MirrorAdmin;
-use crate::cluster::{Committed, GROUP_PREFIX, GroupKind, Groups, PartitionName};
+use crate::cluster::{Committed, GROUP_PREFIX, GroupKind, Groups};
 use crate::error::{MirrorError, Result};
 
-pub(super) type Ranges = BTreeMap<PartitionName, RangeInclusive<i64>>;
+pub(super) type Ranges = BTreeMap<TopicPartition, RangeInclusive<i64>>;
 
 /// A committed offset, or the start offset of a share group, that a command has moved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

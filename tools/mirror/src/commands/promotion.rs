@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use admin_client::{Bootstrap, Client};
 use metadata::control::MirrorChange;
-use metadata::{Mirror, MirrorState, StopReason};
+use metadata::{Mirror, MirrorState, StopReason, TopicPartition};
 use mirror_protocol::{Access, LogPosition};
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::offsets::{Finished, Ranges};
 use super::{MirrorAdmin, ResetOffset, prefix_of};
-use crate::cluster::{Cluster, PartitionName};
+use crate::cluster::Cluster;
 use crate::copier::{Rehearsal, Settled};
 use crate::error::{MirrorError, Result, Side, quoted, retry};
 use crate::progress::{self, MirrorProgress};
@@ -85,7 +85,7 @@ impl MirrorAdmin {
         })
         .await?;
         let logs = self.make_writable(&mirrors).await?;
-        let has_lost = |(name, end): &(&PartitionName, &i64)| {
+        let has_lost = |(name, end): &(&TopicPartition, &i64)| {
             logs.get(*name).is_none_or(|it| it.mirrored_end_offset < **end)
         };
         if let Some((partition, end)) = settled.ends.iter().find(has_lost) {
@@ -214,7 +214,7 @@ impl MirrorAdmin {
     pub(super) async fn make_writable(
         &self,
         mirrors: &[Mirror],
-    ) -> Result<BTreeMap<PartitionName, LogPosition>> {
+    ) -> Result<BTreeMap<TopicPartition, LogPosition>> {
         let read_only = mirrors.iter().filter(|it| !it.state.is_promoted());
         let changes = Vec::from_iter(read_only.cloned().map(MirrorChange::Promote));
         let promoted =

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use admin_client::Bootstrap;
 use metadata::control::MirrorChange;
-use metadata::{Mirror, MirrorState, StopReason};
+use metadata::{Mirror, MirrorState, StopReason, TopicPartition};
 use mirror_protocol::{Access, Inspection};
 use mutants::Mutant;
 use serde::Serialize;
@@ -21,7 +21,7 @@ use serde::Serialize;
 use super::bisection::Bisection;
 use super::offsets::{Finished, Ranges, Resets, lasting};
 use super::{MirrorAdmin, ResetOffset, prefix_of};
-use crate::cluster::{Cluster, GROUP_PREFIX, Layout, Located, PartitionName};
+use crate::cluster::{Cluster, GROUP_PREFIX, Layout, Located};
 use crate::error::{MirrorError, Result, retry};
 use crate::progress;
 
@@ -44,7 +44,7 @@ pub struct ResumePlan {
     mirrors: Vec<Mirror>,
     /// The log end offset that each compared partition will continue from.
     #[serde(skip)]
-    ends: BTreeMap<PartitionName, i64>,
+    ends: BTreeMap<TopicPartition, i64>,
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
@@ -70,8 +70,8 @@ pub struct PlannedTruncation {
 }
 
 impl PlannedTruncation {
-    fn name(&self) -> PartitionName {
-        PartitionName::new(self.topic.clone(), self.partition)
+    fn name(&self) -> TopicPartition {
+        TopicPartition::new(self.topic.clone(), self.partition)
     }
 }
 

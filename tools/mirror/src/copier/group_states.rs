@@ -164,11 +164,12 @@ fn some_names<T>(groups: &[(&String, T)]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{Committed, GroupOffsets, PartitionName, Positions};
+    use crate::cluster::{Committed, GroupOffsets, Positions};
     use crate::copier::survey::GroupCopy;
 
     fn survey(groups: &[(&str, i64, i64)]) -> Survey {
-        let at = |it| GroupOffsets::from([(PartitionName::new("t", 0), Committed::at(it))]);
+        let at =
+            |it| GroupOffsets::from([(metadata::TopicPartition::new("t", 0), Committed::at(it))]);
         let groups = groups.iter().map(|&(name, theirs, own)| {
             let theirs = Positions { offsets: at(theirs), ..Positions::default() };
             let kind = GroupKind::Consumer;

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::Mirror;
+use metadata::{Mirror, TopicPartition};
 use mirror_protocol::PartitionId;
 use mutants::Mutant;
 use tokio::time::{Instant, sleep};
 
 use super::Copier;
 use super::state::State;
-use crate::cluster::{Layout, Located, PartitionName};
+use crate::cluster::{Layout, Located};
 use crate::error::{MirrorError, Result};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -21,7 +21,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(2);
 /// The high watermarks of the source at one time.
 pub(super) struct Marks {
     /// By the partitions' names in the target.
-    pub(super) ends: BTreeMap<PartitionName, i64>,
+    pub(super) ends: BTreeMap<TopicPartition, i64>,
     pending: Vec<(Located, i64)>,
     read_at: Instant,
 }
@@ -95,8 +95,8 @@ impl Marks {
     }
 }
 
-fn in_target(copier: &Copier, partition: &Located) -> PartitionName {
-    PartitionName::new(copier.in_target(&partition.topic), partition.id.index)
+fn in_target(copier: &Copier, partition: &Located) -> TopicPartition {
+    TopicPartition::new(copier.in_target(&partition.topic), partition.id.index)
 }
 
 /// Every partition that the target is meant to have.

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::{Mirror, MirrorState};
+use metadata::{Mirror, MirrorState, TopicPartition};
 use mirror_protocol::PartitionId;
 use mutants::Mutant;
 use tokio::time::Instant;
@@ -26,9 +26,7 @@ use tokio::time::Instant;
 use super::marks::{Marks, Wait};
 use super::survey::{GroupCopy, Survey, setting_changes, survey, unstarted_groups};
 use super::{Copier, ROUNDS_PER_SETTINGS, now, topics};
-use crate::cluster::{
-    GroupKind, GroupKinds, GroupOffsets, Groups, NO_OFFSET, Outcomes, PartitionName,
-};
+use crate::cluster::{GroupKind, GroupKinds, GroupOffsets, Groups, NO_OFFSET, Outcomes};
 use crate::error::{MirrorError, Result};
 
 /// How often unchanged offsets are committed again. The lowest `offsets.retention.minutes` is 1.
@@ -137,7 +135,7 @@ async fn begin_round(copier: &Copier, mirrors: &Arc<[Mirror]>) -> Round {
                 else {
                     continue;
                 };
-                let name = PartitionName::new(copier.in_target(&copy.source.topic), id.index);
+                let name = TopicPartition::new(copier.in_target(&copy.source.topic), id.index);
                 let needed = lowest.get(&name).copied().unwrap_or(i64::MAX);
                 state.pipeline.allow_deletion(*id, start.offset.min(needed));
             }
@@ -157,7 +155,7 @@ async fn rewind_readers(
     let ends = BTreeMap::from_iter(overrun.iter().filter_map(|id| {
         let state = copier.state();
         let copy = state.pipeline.get(*id)?;
-        let name = PartitionName::new(copier.in_target(&copy.source.topic), id.index);
+        let name = TopicPartition::new(copier.in_target(&copy.source.topic), id.index);
         Some((name, copy.progress.end_offset))
     }));
     let rewinds = |group: &GroupCopy| group.rewinds(&ends);
@@ -175,7 +173,7 @@ async fn commit_changes(
 ) -> Result<()> {
     let following = following_topics(mirrors);
     let end_of =
-        |it: &PartitionName| marks.ends.get(it).copied().filter(|_| following.contains(&it.topic));
+        |it: &TopicPartition| marks.ends.get(it).copied().filter(|_| following.contains(&it.topic));
     let changes = in_target(copier, &round.survey, |it| it.changes(end_of));
     let Some(mut outcomes) = commit_if_unchanged(copier, mirrors, &changes).await? else {
         return Ok(());

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use admin_client::{Bootstrap, WaitPolicy};
 use kafka::ErrorCode;
 use kafka::messages::{FetchRequest, OffsetFetchRequest};
-use metadata::Mirror;
 use metadata::control::{MirrorChange, check_mirror_name, check_topic_name};
+use metadata::{Mirror, TopicPartition};
 use security::Operation;
 
 use super::group_states::GroupStates;
 use super::plan::{Plan, plan};
 use super::{Copier, CopierOptions, now, topics};
-use crate::cluster::{Cluster, Committed, GroupKind, GroupOffsets, PartitionName};
+use crate::cluster::{Cluster, Committed, GroupKind, GroupOffsets};
 use crate::error::{MirrorError, Result, Side, retry};
 use crate::progress;
 
@@ -191,7 +191,7 @@ async fn check_source_permissions(copier: &Copier, topics: &[&str]) -> Result<()
 /// permission first.
 async fn check_target_permissions(copier: &Copier, topics: &[Arc<str>]) -> Result<()> {
     let nowhere =
-        |topic: &Arc<str>| (PartitionName::new(topic.clone(), i32::MAX), Committed::at(0));
+        |topic: &Arc<str>| (TopicPartition::new(topic.clone(), i32::MAX), Committed::at(0));
     let offsets = (GroupKind::Consumer, GroupOffsets::from_iter(topics.iter().map(nowhere)));
     let group = progress::group_of(&copier.options.name);
     for outcome in copier.target.commit(&[(group, offsets)].into()).await.into_values() {

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use metadata::Mirror;
+use metadata::{Mirror, TopicPartition};
 use mirror_protocol::{LAST_BATCH, LogPosition};
 
 use super::partition::PartitionCopy;
@@ -17,7 +17,7 @@ use super::plan::plan;
 use super::survey::{GroupCopy, setting_changes, survey, unstarted_groups};
 use super::{Copier, now, topics};
 use crate::Selection;
-use crate::cluster::{Committed, GroupKinds, Layout, Located, PartitionName, SourceRange};
+use crate::cluster::{Committed, GroupKinds, Layout, Located, SourceRange};
 use crate::error::{MirrorError, Result, quoted};
 use crate::progress::{self, MirrorProgress, Progress};
 
@@ -27,7 +27,7 @@ const RUN_THE_COPIER: &str = "keep the copier running";
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settled {
     /// The end offsets, by the partitions' names in the target.
-    pub(crate) ends: BTreeMap<PartitionName, i64>,
+    pub(crate) ends: BTreeMap<TopicPartition, i64>,
     groups: BTreeMap<String, GroupCopy>,
     /// The source's topics that have no mirror, unless the copier's selection is known.
     pub(crate) unmirrored: Vec<Arc<str>>,
@@ -133,7 +133,7 @@ impl Copier {
         target: &Layout,
         mirrors: &[Mirror],
         how: &Rehearsal<'_>,
-    ) -> Result<BTreeMap<PartitionName, (LogPosition, i64)>> {
+    ) -> Result<BTreeMap<TopicPartition, (LogPosition, i64)>> {
         let (mut sources, mut targets, mut promoted) = (Vec::new(), Vec::new(), Vec::new());
         let mut added = Vec::new();
         for mirror in mirrors {
@@ -196,7 +196,7 @@ impl Copier {
         &self,
         mirrors: &[Mirror],
         copied: &GroupKinds,
-        logs: &BTreeMap<PartitionName, (LogPosition, i64)>,
+        logs: &BTreeMap<TopicPartition, (LogPosition, i64)>,
     ) -> Result<(BTreeMap<String, GroupCopy>, Vec<String>)> {
         let mut survey = survey(self, &Vec::from_iter(mirrors), copied).await;
         survey.completeness.clone()?;
@@ -206,7 +206,7 @@ impl Copier {
         }
         let promoted = mirrors.iter().filter(|it| it.state.is_promoted());
         let promoted = BTreeSet::from_iter(promoted.map(|it| &it.topic));
-        let is_following = |it: &PartitionName| !promoted.contains(&it.topic);
+        let is_following = |it: &TopicPartition| !promoted.contains(&it.topic);
         let mut kinds = unstarted_groups(self, &survey).await?;
         for (name, group) in &mut survey.groups {
             check_not_behind(name, group, &promoted)?;
@@ -243,7 +243,7 @@ impl Copier {
 
 fn group_difference(
     group: &GroupCopy,
-    logs: &BTreeMap<PartitionName, (LogPosition, i64)>,
+    logs: &BTreeMap<TopicPartition, (LogPosition, i64)>,
 ) -> Option<String> {
     if !group.theirs.unstable.is_empty() {
         return Some("has offsets in an open transaction in the source; let it end".into());

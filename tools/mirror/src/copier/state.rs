@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::{Mirror, MirrorState, Uuid};
+use metadata::{Mirror, MirrorState, TopicPartition, Uuid};
 use mirror_protocol::PartitionId;
 use tokio::time::Instant;
 
@@ -13,7 +13,7 @@ use super::group_states::GroupStates;
 use super::partition::{PartitionCopy, Phase, Tombstones};
 use super::pipeline::Pipeline;
 use crate::Side;
-use crate::cluster::{Layout, PartitionName, TopicSettings};
+use crate::cluster::{Layout, TopicSettings};
 use crate::error::quoted;
 use crate::progress::Progress;
 
@@ -39,9 +39,9 @@ pub(super) struct State {
     /// The selected source topics that cannot get a mirror, or all its partitions.
     pub(super) rejected: BTreeMap<Arc<str>, String>,
     /// The progress of the partitions that are not in the pipeline, by their names in the target.
-    pub(super) idle: BTreeMap<PartitionName, Progress>,
+    pub(super) idle: BTreeMap<TopicPartition, Progress>,
     /// The partition of the target that the groups' offsets wait for.
-    pub(super) holds_offsets: Option<PartitionName>,
+    pub(super) holds_offsets: Option<TopicPartition>,
     pub(super) groups: GroupStates,
     pub(super) group_settings_copied: Option<Instant>,
     /// Whether the source has refused to list the groups that have settings.
@@ -90,7 +90,7 @@ impl State {
                 self.pipeline.remove(id);
                 self.idle.extend(
                     mirror.zip(progress).map(|(mirror, it)| {
-                        (PartitionName::new(mirror.topic.clone(), id.index), it)
+                        (TopicPartition::new(mirror.topic.clone(), id.index), it)
                     }),
                 );
             }
@@ -115,7 +115,7 @@ impl State {
             let (id, source_leader) = (source.id, source.leader);
             if self.pipeline.get(id).is_none() {
                 let progress =
-                    self.idle.remove(&PartitionName::new(mirror.topic.clone(), id.index));
+                    self.idle.remove(&TopicPartition::new(mirror.topic.clone(), id.index));
                 let target = PartitionId { topic_id: mirror.topic_id, ..id };
                 self.pipeline.insert(PartitionCopy::new(
                     source,
@@ -131,12 +131,12 @@ impl State {
     }
 
     /// The progress of every partition, by its name in the target.
-    pub(super) fn progress(&mut self, now_ms: i64) -> BTreeMap<PartitionName, Progress> {
+    pub(super) fn progress(&mut self, now_ms: i64) -> BTreeMap<TopicPartition, Progress> {
         let names = BTreeMap::from_iter(self.mirrors.iter().map(|it| (it.topic_id, &it.topic)));
         let mut all = self.idle.clone();
         all.extend(self.pipeline.current().filter_map(|copy| {
             let topic = Arc::clone(names.get(&copy.target.topic_id)?);
-            Some((PartitionName::new(topic, copy.target.index), progress_of(copy)))
+            Some((TopicPartition::new(topic, copy.target.index), progress_of(copy)))
         }));
         let missing = BTreeMap::from_iter(
             self.mirrors.iter().map(|it| (&it.topic, self.missing_partitions(it))),

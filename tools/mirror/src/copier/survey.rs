@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use metadata::Mirror;
+use metadata::{Mirror, TopicPartition};
 
 use super::Copier;
 use crate::cluster::{
-    Committed, GroupKind, GroupKinds, GroupOffsets, GroupSettings, NO_OFFSET, Outcomes,
-    PartitionName, Positions,
+    Committed, GroupKind, GroupKinds, GroupOffsets, GroupSettings, NO_OFFSET, Outcomes, Positions,
 };
 use crate::error::{MirrorError, Result, quoted};
 
@@ -48,7 +47,7 @@ pub(super) struct SettingChanges {
 }
 
 impl GroupCopy {
-    fn partitions_in_source(&self) -> impl Iterator<Item = &PartitionName> {
+    fn partitions_in_source(&self) -> impl Iterator<Item = &TopicPartition> {
         self.theirs.offsets.keys().chain(&self.theirs.unstable)
     }
 
@@ -80,7 +79,7 @@ impl GroupCopy {
 
     /// The offsets that differ. None exceeds `end_of` its partition, and a partition without an end
     /// is omitted.
-    pub(super) fn changes(&self, end_of: impl Fn(&PartitionName) -> Option<i64>) -> GroupOffsets {
+    pub(super) fn changes(&self, end_of: impl Fn(&TopicPartition) -> Option<i64>) -> GroupOffsets {
         let wanted = self.theirs.offsets.iter().filter_map(|(partition, it)| {
             let offset = it.offset.min(end_of(partition)?);
             Some((partition.clone(), Committed { offset, metadata: it.metadata.clone() }))
@@ -90,7 +89,7 @@ impl GroupCopy {
 
     /// Offset 0 in the group's other topics, if it has yet to read records of the logs with these ends,
     /// and those are of several topics. From there it produces the records again.
-    pub(super) fn rewinds(&self, dropped: &BTreeMap<PartitionName, i64>) -> GroupOffsets {
+    pub(super) fn rewinds(&self, dropped: &BTreeMap<TopicPartition, i64>) -> GroupOffsets {
         let topics = BTreeSet::from_iter(dropped.keys().map(|it| &it.topic));
         let is_unread =
             |(partition, end)| self.own.get(partition).is_some_and(|it| &it.offset < end);
@@ -112,7 +111,7 @@ impl GroupCopy {
 impl Survey {
     /// The lowest offset from which a copied group would read each partition after a failover. `None`
     /// unless every such group is known.
-    pub(super) fn lowest_offsets(&self) -> Option<BTreeMap<&PartitionName, i64>> {
+    pub(super) fn lowest_offsets(&self) -> Option<BTreeMap<&TopicPartition, i64>> {
         (self.completeness.is_ok() && self.failed.is_empty()).then_some(())?;
         let mut lowest = BTreeMap::new();
         for group in self.groups.values() {
@@ -136,8 +135,8 @@ pub(super) async fn survey(copier: &Copier, mirrors: &[&Mirror], copied: &GroupK
     kinds.retain(|it, _| copier.selects_group(it));
     kinds.extend(listing.groups.clone());
     let topics = BTreeMap::from_iter(mirrors.iter().map(|it| (&it.source.topic, &it.topic)));
-    let in_target = |it: PartitionName| {
-        Some(PartitionName::new((*topics.get(&it.topic)?).clone(), it.partition))
+    let in_target = |it: TopicPartition| {
+        Some(TopicPartition::new((*topics.get(&it.topic)?).clone(), it.partition))
     };
     let mut survey = Survey {
         groups: BTreeMap::new(),
@@ -265,7 +264,7 @@ mod tests {
     use super::*;
 
     fn offsets(all: &[(i32, i64)]) -> GroupOffsets {
-        all.iter().map(|(at, it)| (PartitionName::new("t", *at), Committed::at(*it))).collect()
+        all.iter().map(|(at, it)| (TopicPartition::new("t", *at), Committed::at(*it))).collect()
     }
 
     fn copy(theirs: &[(i32, i64)], own: &[(i32, i64)]) -> GroupCopy {
@@ -281,7 +280,7 @@ mod tests {
     #[test]
     fn a_copy_gets_placeholders_and_changes_and_loses_what_the_source_has_deleted() {
         let mut group = copy(&[(0, 5), (1, 90), (2, 7)], &[(0, 5), (1, 3), (3, 1), (4, 1)]);
-        group.theirs.unstable.insert(PartitionName::new("t", 4));
+        group.theirs.unstable.insert(TopicPartition::new("t", 4));
         assert_eq!(group.placeholders(), offsets(&[(2, 0)]));
         assert_eq!(group.removals(), offsets(&[(3, NO_OFFSET)]));
         assert_eq!(group.changes(|_| Some(20)), offsets(&[(1, 20), (2, 7)]));
@@ -289,10 +288,10 @@ mod tests {
 
     #[test]
     fn a_group_starts_again_if_two_of_its_topics_drop_records_that_it_has_not_read() {
-        let (first, second) = (PartitionName::new("first", 0), PartitionName::new("second", 0));
+        let (first, second) = (TopicPartition::new("first", 0), TopicPartition::new("second", 0));
         let mut group = copy(&[], &[(0, 50)]);
         group.own.extend([(first.clone(), Committed::at(7)), (second.clone(), Committed::at(3))]);
-        let rewinds = |ends: &[(&PartitionName, i64)]| {
+        let rewinds = |ends: &[(&TopicPartition, i64)]| {
             group.rewinds(&ends.iter().map(|(at, end)| ((*at).clone(), *end)).collect())
         };
         assert_eq!(rewinds(&[(&first, 9), (&second, 3)]), offsets(&[(0, 0)]));
