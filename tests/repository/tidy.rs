@@ -181,9 +181,8 @@ fn every_goldenscript_shows_something() {
 }
 
 #[test]
-fn hand_written_files_are_small() {
+fn files_are_small() {
     let large = sources("")
-        .filter(|(path, _)| !path.starts_with("proto/kafka/src/messages/"))
         .map(|(path, text)| (path, text.lines().count()))
         .filter(|(_, lines)| *lines > LINES_MAX)
         .map(|(path, lines)| (path, format!("{lines} lines")));

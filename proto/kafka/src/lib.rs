@@ -1,7 +1,7 @@
 //! Kafka's wire protocol: every message that clients, tools and brokers exchange.
 //!
 //! ```text
-//! schemas/*.schema --examples/generate--> messages/*.rs
+//! schemas/*.schema -------build/--------> messages
 //!                                             |
 //! socket bytes -> Decoder -> RequestHeader -> ProduceRequest  -> broker
 //! socket bytes <- Chunks  <- Encoder       <- ProduceResponse <-

@@ -6,11 +6,8 @@
 //! crate `kafka-protocol` (`differential`) and Kafka's own Java classes (`oracle`). `hostile`
 //! breaks them.
 
-#[path = "../../examples/generate/codec.rs"]
-mod codec;
-#[path = "../../examples/generate/rust.rs"]
-mod rust;
-#[path = "../../examples/generate/schema.rs"]
+#[allow(dead_code, reason = "shared with the build script")]
+#[path = "../../build/schema.rs"]
 mod schema;
 
 mod codecs;
@@ -21,16 +18,3 @@ mod round_trip;
 mod sample;
 mod served;
 mod wire_types;
-
-/// Checks that the committed generated code matches the schemas.
-#[test]
-fn the_generated_code_is_up_to_date() {
-    for (name, expected) in rust::generate(&schema::read_directory("schemas".as_ref())) {
-        let found =
-            std::fs::read_to_string(std::path::Path::new("src/messages").join(&name)).unwrap();
-        assert!(
-            found == expected,
-            "src/messages/{name} is out of date: cargo run -p kafka --example generate"
-        );
-    }
-}

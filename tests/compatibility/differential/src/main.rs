@@ -8,7 +8,7 @@ mod compare;
 mod normalize;
 mod replay;
 #[allow(dead_code, reason = "shared with the generator of the broker's codec")]
-#[path = "../../../../proto/kafka/examples/generate/schema.rs"]
+#[path = "../../../../proto/kafka/build/schema.rs"]
 mod schema;
 mod session;
 mod workload;
