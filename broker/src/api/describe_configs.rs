@@ -179,7 +179,7 @@ fn sensitive_entry(name: &str, source: i8) -> ConfigEntry {
 /// else the key's default.
 fn group_config_fallback(key: &'static Key, settings: &Settings) -> Option<Synonym> {
     let broker_key = config::server_key(&format!("group.{}", key.name));
-    match broker_key.and_then(|it| Some((it, settings.raw_value(it)?))) {
+    match broker_key.and_then(|it| Some((it, settings.described_value(it)?))) {
         Some((found, value)) => {
             let source = settings.source(found).wire_id();
             Some((Str::from_static(found.name), Some(value.into()), source))

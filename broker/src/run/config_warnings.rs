@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use config::{KeySupport, Settings};
+use config::Settings;
 use metadata::{ClusterImage, ConfigResource, Record};
 
 use crate::replica::dynamic_settings;
@@ -39,7 +39,10 @@ impl ConfigWarnings {
             };
             for key in keys {
                 let is_set = config.values.contains_key(key.name);
-                if is_set && key.usage == KeySupport::Unused && self.unused_keys.insert(key.name) {
+                if is_set
+                    && key.usage.is_accepted_without_effect()
+                    && self.unused_keys.insert(key.name)
+                {
                     let (kind, name) = subject;
                     warnings
                         .push(format!("{kind} {name:?}: '{}' has no effect in Janus", key.name));

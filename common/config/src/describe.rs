@@ -43,7 +43,7 @@ impl Settings {
             let synonyms: Vec<Synonym> = own.into_iter().chain(of_brokers).collect();
             DescribedConfig {
                 key,
-                value: Some(topic::effective_value(self, overrides, key.name)),
+                value: Some(topic::described_value(self, overrides, key)),
                 source: synonyms.first().map_or(Source::Default, |it| it.source),
                 read_only: false,
                 synonyms,
@@ -71,7 +71,7 @@ impl Settings {
         synonyms.retain(|it| !key.hides_value(&it.value));
         DescribedConfig {
             key,
-            value: self.raw_value(key).filter(|value| !key.hides_value(value)).map(Into::into),
+            value: self.described_value(key).map(Into::into),
             source,
             read_only: key.update == UpdateMode::ReadOnly,
             synonyms,

@@ -104,11 +104,34 @@ pub enum KeySupport {
     Used,
     /// A Kafka key that Janus ignores. Setting it logs one warning.
     Unused,
+    /// Like [`Self::Unused`], but rejected under this condition, such as "if it is true".
+    RejectedIf(&'static str),
     /// A key for a guarantee that Janus does not provide, such as a security feature. Any value but
     /// the default is rejected.
     Refused,
     /// A key that Kafka has removed. Setting it logs one warning, and clients do not see it.
     Retired,
+}
+
+impl KeySupport {
+    /// Whether the manual says that the key never matters. The getters refuse to read such a key.
+    pub const fn is_ignored(self) -> bool {
+        matches!(self, Self::Unused | Self::Retired)
+    }
+
+    /// Whether a value that was accepted deserves the warning that it has no effect.
+    pub fn is_accepted_without_effect(self) -> bool {
+        self.is_ignored() || matches!(self, Self::RejectedIf(_))
+    }
+
+    /// When a key that Janus does not implement is rejected, as a clause that starts with "if".
+    pub fn rejection_condition(self) -> Option<&'static str> {
+        match self {
+            Self::RejectedIf(condition) => Some(condition),
+            Self::Refused => Some("if it differs from the default"),
+            Self::Used | Self::Unused | Self::Retired => None,
+        }
+    }
 }
 
 impl Key {
@@ -216,6 +239,12 @@ impl Key {
             || self.name.ends_with(".url") && authority.is_some_and(|it| it.contains('@'))
     }
 
+    /// This key, for code that acts on its value. Panics if the manual calls it ignored.
+    pub(crate) const fn for_reading(&self) -> &Self {
+        assert!(!self.usage.is_ignored(), "an ignored key is read; see common/config/src/keys");
+        self
+    }
+
     const fn new(name: &'static str, kind: Type, default: Option<&'static str>) -> Self {
         Self {
             name,
@@ -265,6 +294,7 @@ words! {
     cluster_wide: update = UpdateMode::ClusterWide;
     synonyms(synonyms: &'static [&'static str]): synonyms = synonyms;
     unused: usage = KeySupport::Unused;
+    rejected(condition: &'static str): usage = KeySupport::RejectedIf(condition);
     refused: usage = KeySupport::Refused;
     retired: usage = KeySupport::Retired;
     internal: internal = true;

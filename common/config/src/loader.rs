@@ -300,6 +300,11 @@ impl Loader {
             KeySupport::Unused => {
                 self.add_warning(&origin, format!("'{name}' has no effect in Janus"))
             }
+            KeySupport::RejectedIf(condition) => {
+                let warning =
+                    format!("Janus does not implement '{name}', and rejects it {condition}");
+                self.add_warning(&origin, warning)
+            }
             KeySupport::Retired => {
                 self.add_warning(&origin, format!("'{name}' has no effect: {}", key.doc))
             }
@@ -400,10 +405,6 @@ impl Loader {
             (
                 setting!("log.cleaner.min.compaction.lag.ms").allow_static(),
                 setting!("log.cleaner.max.compaction.lag.ms").allow_static(),
-            ),
-            (
-                setting!("socket.connection.setup.timeout.ms"),
-                setting!("socket.connection.setup.timeout.max.ms"),
             ),
         ];
         for (low, high) in no_more_than {

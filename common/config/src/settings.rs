@@ -172,7 +172,8 @@ impl Settings {
         listener: &str,
         mechanism: Option<&str>,
     ) -> BTreeMap<String, String> {
-        let values = server_keys().filter(|key| is_per_listener(key)).filter_map(|key| {
+        let keys = server_keys().filter(|key| is_per_listener(key) && !key.usage.is_ignored());
+        let values = keys.filter_map(|key| {
             let value = match self.listener_value(listener, mechanism, key.name) {
                 Some(own) => own.value.as_str(),
                 None if key.is_sensitive() => &self.fixed.get(key.name)?.0,
@@ -185,7 +186,8 @@ impl Settings {
 
     /// The value of `listener.name.LISTENER.KEY`.
     pub fn listener_override(&self, listener: &str, key: &str) -> Option<&str> {
-        self.listener_value(listener, None, key).map(|own| own.value.as_str())
+        let own = self.listener_value(listener, None, expect_server_key(key).name);
+        own.map(|it| it.value.as_str())
     }
 
     /// Whether `listener.name.LISTENER.MECHANISM.KEY` is set.
@@ -242,10 +244,16 @@ impl Settings {
 
     /// The unparsed value of a key, if it has one. Sensitive values are not masked.
     pub fn raw_value(&self, key: impl Into<&'static Key>) -> Option<&str> {
-        self.value_and_source(key.into()).map(|(value, _)| value)
+        self.value_and_source(key.into().for_reading()).map(|(value, _)| value)
     }
 
-    /// Like [`Self::raw_value`], for a name that is computed at run time. Panics if there is no such key.
+    /// The value of any key as clients see it: `None` if it is secret.
+    pub fn described_value(&self, key: &'static Key) -> Option<&str> {
+        self.value_and_source(key).map(|(value, _)| value).filter(|it| !key.hides_value(it))
+    }
+
+    /// Like [`Self::raw_value`], for a name that is computed at run time. Panics if the key is
+    /// unknown or ignored.
     pub fn raw_value_by_name(&self, name: &str) -> Option<&str> {
         self.raw_value(expect_server_key(name))
     }
@@ -402,5 +410,6 @@ fn normalize_path(path: &str) -> PathBuf {
 }
 
 pub(crate) fn expect_server_key(name: &str) -> &'static Key {
-    server_key(name).unwrap_or_else(|| panic!("key '{name}' is not in the table of keys"))
+    let key = server_key(name);
+    key.unwrap_or_else(|| panic!("key '{name}' is not in the table of keys")).for_reading()
 }

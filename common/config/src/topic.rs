@@ -136,14 +136,23 @@ fn parse_number(value: &str) -> i64 {
     value.parse().expect("validated when it was set")
 }
 
-/// A broker default is converted to the topic key's unit.
+/// The value of a key that Janus uses. A broker default is converted to the topic key's unit.
 pub(crate) fn effective_value(
     broker: &Settings,
     topic: &BTreeMap<String, String>,
     name: &str,
 ) -> String {
     let key = topic_key(name).unwrap_or_else(|| panic!("'{name}' is not a key of topics"));
-    if let Some(own) = topic.get(name).filter(|it| key.validate(it).is_ok()) {
+    described_value(broker, topic, key.for_reading())
+}
+
+/// Like [`effective_value`], for any key.
+pub(crate) fn described_value(
+    broker: &Settings,
+    topic: &BTreeMap<String, String>,
+    key: &Key,
+) -> String {
+    if let Some(own) = topic.get(key.name).filter(|it| key.validate(it).is_ok()) {
         return own.trim().to_string();
     }
     match synonyms(broker, key).into_iter().next() {

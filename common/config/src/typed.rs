@@ -28,6 +28,12 @@ use crate::{Key, Type, UpdateMode, keys};
 /// let _: bool = config::Settings::default().get(config::setting!("num.partitions"));
 /// ```
 ///
+/// Nor does a key that the manual calls ignored:
+///
+/// ```compile_fail
+/// config::Settings::default().get(config::setting!("request.timeout.ms"));
+/// ```
+///
 /// Nor does reading a dynamic key without the dynamic configuration:
 ///
 /// ```compile_fail
@@ -183,7 +189,7 @@ pub const fn const_server_key(name: &str) -> &'static Key {
         let mut keys = section.1;
         while let [key, later_keys @ ..] = keys {
             if key.name.len() == name.len() && is_equal(key.name.as_bytes(), name.as_bytes()) {
-                return key;
+                return key.for_reading();
             }
             keys = later_keys;
         }

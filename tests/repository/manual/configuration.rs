@@ -30,11 +30,12 @@ fn the_ignored_keys_reference_is_current() {
     let page = config_tables_markdown(["Key", "Status", "Default", "Description"], |key| {
         let status = match key.usage {
             KeySupport::Used => return None,
-            KeySupport::Unused => "no effect",
-            KeySupport::Refused => "**unsupported**",
-            KeySupport::Retired => "removed",
+            KeySupport::Unused => "no effect".into(),
+            KeySupport::RejectedIf(condition) => format!("**rejected** {condition}"),
+            KeySupport::Refused => "**unsupported**".into(),
+            KeySupport::Retired => "removed".into(),
         };
-        Some([format!("`{}`", key.name), status.into(), default_value_text(key), key.doc.into()])
+        Some([format!("`{}`", key.name), status, default_value_text(key), key.doc.into()])
     });
     assert_or_update_generated("docs/reference/ignored-keys.md", &page);
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use config::address::format_host_port;
 use config::providers::is_provider_key;
-use config::{KeySupport, Scope, known_key, parse_host_port, server_key};
+use config::{Scope, known_key, parse_host_port, server_key};
 
 pub(crate) type Properties = BTreeMap<String, String>;
 
@@ -78,8 +78,7 @@ impl TranslatedConfig {
             all.entry(AFTER_MAX.into()).or_insert_with(|| i64::MAX.to_string());
         }
         let has_no_effect = |key: &String, _: &mut String| {
-            known_key(key)
-                .is_some_and(|it| matches!(it.usage, KeySupport::Unused | KeySupport::Retired))
+            known_key(key).is_some_and(|it| it.usage.is_accepted_without_effect())
                 || is_ignored_by_kafka(key)
         };
         let dropped = all.extract_if(.., has_no_effect).map(|(key, _)| key).collect();

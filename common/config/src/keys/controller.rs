@@ -72,22 +72,24 @@ table! {
     "zookeeper.clientCnxnSocket": string, both, unused;
     /// Enables TLS for ZooKeeper connections.
     "zookeeper.ssl.client.enable": boolean = "false", both;
-    /// TLS cipher suites enabled for ZooKeeper connections. It must be empty if TLS is enabled.
-    "zookeeper.ssl.cipher.suites": list, both, unused;
-    /// Enables certificate revocation list checks for ZooKeeper connections. Rejected if TLS is enabled.
-    "zookeeper.ssl.crl.enable": boolean = "false", both, unused;
-    /// TLS versions enabled for ZooKeeper connections. They must include TLSv1.2.
-    "zookeeper.ssl.enabled.protocols": list, both, unused;
-    /// Hostname verification algorithm for ZooKeeper connections. It cannot be disabled.
-    "zookeeper.ssl.endpoint.identification.algorithm": string = "HTTPS", both, unused;
+    /// TLS cipher suites enabled for ZooKeeper connections.
+    "zookeeper.ssl.cipher.suites": list, both, rejected("if TLS is enabled");
+    /// Enables certificate revocation list checks for ZooKeeper connections.
+    "zookeeper.ssl.crl.enable": boolean = "false", both, rejected("if it is true and TLS is enabled");
+    /// TLS versions enabled for ZooKeeper connections.
+    "zookeeper.ssl.enabled.protocols": list,
+        both, rejected("if it lacks TLSv1.2 and TLS is enabled");
+    /// Hostname verification algorithm for ZooKeeper connections.
+    "zookeeper.ssl.endpoint.identification.algorithm": string = "HTTPS",
+        both, rejected("if it is empty and TLS is enabled");
     /// Path to the keystore for ZooKeeper connections.
     "zookeeper.ssl.keystore.location": string, both;
     /// Keystore password for ZooKeeper connections.
     "zookeeper.ssl.keystore.password": password, both;
     /// Keystore format for ZooKeeper connections.
     "zookeeper.ssl.keystore.type": string, both;
-    /// Enables OCSP certificate checks for ZooKeeper connections. Rejected if TLS is enabled.
-    "zookeeper.ssl.ocsp.enable": boolean = "false", both, unused;
+    /// Enables OCSP certificate checks for ZooKeeper connections.
+    "zookeeper.ssl.ocsp.enable": boolean = "false", both, rejected("if it is true and TLS is enabled");
     /// Preferred TLS version for ZooKeeper connections.
     "zookeeper.ssl.protocol": string = "TLSv1.2", both, unused;
     /// Path to the truststore for ZooKeeper connections.

@@ -42,7 +42,7 @@ table! {
     /// Maximum lifetime of a delegation token.
     "delegation.token.max.lifetime.ms": long = "604800000", at_least(1), both, unused;
     /// Secret key used to sign delegation tokens.
-    "delegation.token.secret.key": password, both, unused;
+    "delegation.token.secret.key": password, both, rejected("if a listener uses SASL");
     /// Class that handles SASL client callbacks. Only Kafka's built-in classes are accepted.
     "sasl.client.callback.handler.class": class, both;
     /// SASL mechanisms enabled on the server.

@@ -92,7 +92,7 @@ table! {
     /// Whether to delete remote data when tiered storage is disabled.
     "remote.log.delete.on.disable": boolean = "false", unused;
     /// Enables tiered storage for this topic.
-    "remote.storage.enable": boolean = "false", unused;
+    "remote.storage.enable": boolean = "false", rejected("if it is true");
     /// Size of a partition above which its oldest segments are deleted. Set to -1 for no limit.
     "retention.bytes": long = "-1", synonyms(&["log.retention.bytes"]);
     /// Time to retain records before they become eligible for deletion. Set to -1 for no limit.

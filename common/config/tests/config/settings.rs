@@ -263,6 +263,30 @@ fn looking_up_an_undefined_key_panics() {
 }
 
 #[test]
+#[should_panic(expected = "an ignored key is read")]
+fn an_ignored_key_cannot_be_read_by_name() {
+    Settings::default().raw_value_by_name("request.timeout.ms");
+}
+
+#[test]
+fn an_ignored_key_is_neither_compared_nor_given_to_a_listener() {
+    let text = "node.id=1\nsocket.connection.setup.timeout.max.ms=1\nssl.provider=any";
+    let settings = Settings::from_text(text, "f", &[]).unwrap();
+    assert!(!settings.listener_security_properties("SSL", None).contains_key("ssl.provider"));
+}
+
+#[test]
+fn no_ignored_key_supplies_the_default_of_a_used_one() {
+    let keys = topic_keys().chain(config::group_keys()).filter(|it| it.usage == KeySupport::Used);
+    for key in keys {
+        let of_groups = (key.scope == Scope::Group).then(|| format!("group.{}", key.name));
+        for name in key.synonyms.iter().copied().chain(of_groups.as_deref()) {
+            assert!(config::server_key(name).is_none_or(|it| !it.usage.is_ignored()), "{name}");
+        }
+    }
+}
+
+#[test]
 fn key_definitions_are_unique_and_have_valid_defaults() {
     let mut names = std::collections::BTreeSet::new();
     for key in server_keys() {

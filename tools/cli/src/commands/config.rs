@@ -229,6 +229,9 @@ struct KeyExplanation {
     /// For a topic config, the broker configs that supply its default.
     defaults_from: &'static [&'static str],
     used: bool,
+    /// When a key that is not used is rejected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rejected: Option<&'static str>,
 }
 
 impl Explain {
@@ -295,6 +298,7 @@ fn explain(key: &'static Key) -> KeyExplanation {
         doc: key.doc,
         defaults_from: key.synonyms,
         used: key.usage == KeyUsage::Used,
+        rejected: key.usage.rejection_condition(),
     }
 }
 
@@ -312,7 +316,9 @@ fn format_explanation(it: &KeyExplanation) -> String {
     // original value, because it must stay stable.
     let update = it.update.replace("while it runs", "dynamic");
     text += &format!("  update   {update}\n");
-    if !it.used {
+    if let Some(condition) = it.rejected {
+        text += &format!("  Janus does not implement this key, and rejects it {condition}.\n");
+    } else if !it.used {
         text += "  This key is accepted for Kafka compatibility and has no effect in Janus.\n";
     }
     text
@@ -321,6 +327,14 @@ fn format_explanation(it: &KeyExplanation) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_that_can_stop_a_server_is_not_said_to_have_no_effect() {
+        for name in ["delegation.token.secret.key", "create.topic.policy.class.name"] {
+            let text = format_explanation(&explain(config::server_key(name).unwrap()));
+            assert!(text.contains("rejects it if") && !text.contains("no effect"), "{text}");
+        }
+    }
 
     #[test]
     fn an_explanation_says_what_a_key_is_and_where_its_default_comes_from() {
