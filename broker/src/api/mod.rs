@@ -53,6 +53,7 @@ mod metadata;
 mod mirror;
 mod offsets_for_leader_epoch;
 mod produce;
+mod produce_append;
 mod produce_order;
 mod produce_validation;
 mod produce_verification;
