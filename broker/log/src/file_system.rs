@@ -47,6 +47,11 @@ impl FileSystem {
         log.metadata().is_ok_and(|it| it.dev() == self.device)
     }
 
+    /// Whether [`Self::sync`] covers a log's entry in the high watermark file. It needs no system call.
+    pub fn contains_slot_of(&self, log: &Path) -> bool {
+        log.parent() == Some(&self.path)
+    }
+
     /// Makes all writes so far durable. Calls must not overlap, because only one of them would see an
     /// error.
     pub fn sync(&self) -> Result<(), StorageError> {

@@ -78,7 +78,11 @@ impl PlannedFlush<'_> {
     /// Syncs the files, unless they are on `synced`, which was synced after the planning. Blocks.
     pub(crate) fn execute(&mut self, synced: Option<&FileSystem>) {
         let Some(plan) = &self.plan else { return };
-        if !self.has_work() || synced.is_some_and(|it| it.contains(&self.directory)) {
+        let is_covered = |it: &FileSystem| match plan {
+            Some(_) => it.contains(&self.directory),
+            None => it.contains_slot_of(&self.directory),
+        };
+        if !self.has_work() || synced.is_some_and(is_covered) {
             return;
         }
         let synced = plan.as_ref().map_or(Ok(()), FlushPlan::execute);
