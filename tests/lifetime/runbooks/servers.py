@@ -198,7 +198,8 @@ def finalize(step: Execution) -> None:
     def is_final() -> bool:
         features = step.site.status().get("features") or {}
         levels = {it["max_level"] for it in features.get("servers") or []}
-        return bool(levels) and levels == {features["finalized"]["janus.version"]}
+        finalized = features.get("finalized") or {}
+        return levels == {finalized.get("janus.version")} and finalized.get("janus.fingerprint.version") == 1
 
     if step.command("features finalize --yes"):
         step.promise("the cluster has its servers' level", is_final)
