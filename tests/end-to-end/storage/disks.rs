@@ -428,15 +428,15 @@ pub(crate) fn start_on_faulty_disk(cluster: &Cluster, broker: i64, fault: &str) 
     let binaries = std::env::var_os("JANUS_BIN_DIR").expect("JANUS_BIN_DIR names the binaries");
     let library = Path::new(&binaries).join("libdisk_faults.so");
     assert!(library.exists(), "run: cargo build --release -p preload");
-    let trouble = cluster.log_dir(broker).with_file_name("disk");
+    let control_file = cluster.log_dir(broker).with_file_name("disk");
     cluster
         .janus(&format!("start broker {broker}"))
         .env("LD_PRELOAD", library.to_str().unwrap())
         .env("DISK_FAULTS_BELOW", cluster.log_dir(broker).to_str().unwrap())
-        .env("DISK_FAULTS_FILE", trouble.to_str().unwrap())
+        .env("DISK_FAULTS_FILE", control_file.to_str().unwrap())
         .run_successfully();
-    fs::write(&trouble, fault).unwrap();
-    trouble
+    fs::write(&control_file, fault).unwrap();
+    control_file
 }
 
 #[test]

@@ -196,7 +196,7 @@ fn read_committed(
 fn cut_power_and_restart(cluster: &Cluster, broker: i64) -> u64 {
     cluster.kill(&format!("broker {broker}"));
     let data = cluster.log_dir(broker);
-    let disk = FaultyDisk { trouble: data.with_file_name("disk"), data };
+    let disk = FaultyDisk { control_file: data.with_file_name("disk"), data };
     let lost = lab::discard_unsynced_data(&disk).unwrap();
     start_on_faulty_disk(cluster, broker, DISK_FAULT);
     lost.expect("the file system has extended attributes")

@@ -171,8 +171,8 @@ impl AdjustableCluster for Janus {
         self.launch_with(self.up_options_with(&[]), true).await?;
         let cluster = self.system()?;
         for disk in self.brokers()?.into_iter().filter_map(|id| cluster.faulty_disk(id)) {
-            std::fs::write(&disk.trouble, fault)
-                .with_context(|| format!("cannot write {}", disk.trouble.display()))?;
+            std::fs::write(&disk.control_file, fault)
+                .with_context(|| format!("cannot write {}", disk.control_file.display()))?;
         }
         probe::wait_until_serving(&self.bootstrap()?).await
     }

@@ -15,11 +15,11 @@ use serde_json::{Value, json, to_value};
 use util::locks;
 
 use crate::headline::Headline;
+use crate::model::EndOffsets;
 use crate::observe::{ClusterMonitor, now_ms, query_uncommitted_offsets};
 use crate::read::read_one;
 use crate::settings::ConfigRow;
 use crate::view::{GroupRow, RateSeries};
-use crate::watch::EndOffsets;
 
 /// The timeout of one broker request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::watch::{BrokerState, ClusterModel};
+use crate::model::{BrokerState, ClusterModel};
 
 const TOPICS_MAX: usize = 50;
 

@@ -10,7 +10,7 @@ use health::{BrokerState, Finding, Health, Status, Subject};
 use serde::Serialize;
 use util::words::{capitalize, count_with_noun};
 
-use crate::watch::ClusterModel;
+use crate::model::ClusterModel;
 
 /// The status icon shown next to a health headline, so that colour is never the only indicator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -42,9 +42,9 @@ fn headline(sign: StatusIcon, verdict: String, sentence: impl Into<String>) -> H
 }
 
 /// Builds the health headlines, at least one. The first has the cluster's overall severity.
-pub(crate) fn headlines(watch: &ClusterModel) -> Vec<Headline> {
-    let Some(status) = &watch.status else {
-        return vec![match &watch.status_error {
+pub(crate) fn headlines(model: &ClusterModel) -> Vec<Headline> {
+    let Some(status) = &model.status else {
+        return vec![match &model.status_error {
             Some(error) => headline(
                 StatusIcon::No,
                 "Cannot check the cluster".into(),
@@ -58,7 +58,7 @@ pub(crate) fn headlines(watch: &ClusterModel) -> Vec<Headline> {
         }];
     };
     let healthy = (status.health == Health::Healthy).then(|| healthy_headline(status));
-    let reasons = status.reasons.iter().map(|it| finding_headline(watch, status.health, it));
+    let reasons = status.reasons.iter().map(|it| finding_headline(model, status.health, it));
     let unchecked = status.unchecked.iter();
     let unchecked = unchecked.map(|it| {
         headline(StatusIcon::Open, capitalize(&it.summary), capitalize_with_period(&it.detail))
@@ -80,7 +80,7 @@ fn healthy_headline(status: &Status) -> Headline {
     headline(StatusIcon::Yes, verdict.into(), sentence)
 }
 
-fn finding_headline(watch: &ClusterModel, health: Health, reason: &Finding) -> Headline {
+fn finding_headline(model: &ClusterModel, health: Health, reason: &Finding) -> Headline {
     let sign = match reason.severity {
         Health::Failing => StatusIcon::No,
         Health::Degraded => StatusIcon::Warn,
@@ -93,7 +93,7 @@ fn finding_headline(watch: &ClusterModel, health: Health, reason: &Finding) -> H
     });
     let parts: Vec<String> =
         detail.into_iter().chain(reason.advice.as_deref().map(capitalize_with_period)).collect();
-    let what = describe_failover(watch, reason).unwrap_or_else(|| match reason.severity {
+    let what = describe_failover(model, reason).unwrap_or_else(|| match reason.severity {
         _ if !parts.is_empty() => parts.join(" "),
         Health::Failing => "Requests of clients fail or wait.".into(),
         Health::Degraded | Health::Healthy if health == Health::Failing => {
@@ -107,8 +107,8 @@ fn finding_headline(watch: &ClusterModel, health: Health, reason: &Finding) -> H
 
 /// Describes the latest failover among the brokers in `reason` that are still down, if the console
 /// observed one.
-fn describe_failover(watch: &ClusterModel, reason: &Finding) -> Option<String> {
-    let outages = reason.servers.iter().filter_map(|id| watch.outages.get(id));
+fn describe_failover(model: &ClusterModel, reason: &Finding) -> Option<String> {
+    let outages = reason.servers.iter().filter_map(|id| model.outages.get(id));
     let outages = outages.filter(|it| reason.subject == Subject::Brokers && it.back_ms.is_none());
     let last = outages.max_by_key(|it| it.at_ms)?;
     Some(match reason.servers.len() {

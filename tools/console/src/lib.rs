@@ -1,13 +1,13 @@
 //! The web console, a live view of any cluster that speaks the Kafka protocol.
 //!
 //! ```text
-//!  brokers ──> observe ────────> watch ──────> view ──> serve ──> the page (assets/)
+//!  brokers ──> observe ────────> model ──────> view ──> serve ──> the page (assets/)
 //!              (all polling,     (events, rates,  └────> top, in a terminal
 //!               at a bounded      outages and
 //!               cost)             health)
 //! ```
 //!
-//! Read `watch` first: it uses no clock and does no IO. `flow` computes rates, `outage` tracks a
+//! Read `model` first: it uses no clock and does no IO. `flow` computes rates, `outage` tracks a
 //! failed broker, `failovers` keeps what the servers' events explain, `headline` summarizes health,
 //! and `view` builds the displayed data. `observe` polls the brokers, and `links` chooses one where
 //! any will do. `serve` is the HTTP server and `guard` its access control; `top` renders to a terminal.
@@ -29,6 +29,7 @@ mod links;
 mod lists;
 mod markers;
 mod mode;
+mod model;
 mod observe;
 mod outage;
 mod read;
@@ -38,7 +39,6 @@ mod settings;
 mod store;
 mod top;
 mod view;
-mod watch;
 
 pub use observe::ClusterMonitor;
 pub use serve::{ConsoleListener, serve};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use admin_client::Pool;
 use admin_client::lag::{self, Backlog};
 
-use crate::watch::{ClusterModel, GroupCommits};
+use crate::model::{ClusterModel, GroupCommits};
 
 /// Caches how many transaction markers lie between a group's committed offset and the end offset,
 /// for partitions with a small lag. `None` means not counted yet.
@@ -23,7 +23,7 @@ impl MarkerCounts {
     pub(crate) fn skip_markers_and_list_uncounted(
         &mut self,
         groups: &mut BTreeMap<String, GroupCommits>,
-        watch: &ClusterModel,
+        model: &ClusterModel,
     ) -> BTreeMap<i32, Vec<Backlog>> {
         let previous = std::mem::take(&mut self.0);
         let mut unknown: BTreeMap<i32, Vec<Backlog>> = BTreeMap::new();
@@ -32,7 +32,7 @@ impl MarkerCounts {
                 offsets.iter_mut().map(|(name, offsets)| (name, offsets, share_lags.remove(name)))
             });
         for (name, offsets, share_lags) in topics {
-            let (Some(topic), Some(flow)) = (watch.layout.topics.get(name), watch.flows.get(name))
+            let (Some(topic), Some(flow)) = (model.layout.topics.get(name), model.flows.get(name))
             else {
                 continue;
             };

@@ -12,8 +12,8 @@ use serde_json::Value;
 use tokio::process::Command;
 use util::locks;
 
+use crate::model::ModeSwitch;
 use crate::observe::{ClusterMonitor, now_ms};
-use crate::watch::ModeSwitch;
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -35,8 +35,8 @@ use util::locks;
 
 use crate::links::AnyBrokerConnection;
 use crate::markers::MarkerCounts;
+use crate::model::{ClusterModel, EndOffsets, GroupCommits, ModeSwitch, Observation};
 use crate::view::View;
-use crate::watch::{ClusterModel, EndOffsets, GroupCommits, ModeSwitch, Observation};
 
 /// The request timeout. A paused broker never responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -77,7 +77,7 @@ pub struct ClusterMonitor {
     pub(crate) bootstrap: Bootstrap,
     /// The handle on the local cluster's files and processes. `None` for a remote cluster.
     pub(crate) local: Option<LocalCluster>,
-    watch: Mutex<ClusterModel>,
+    model: Mutex<ClusterModel>,
     /// Wakes the task that publishes cluster snapshots, so that it sends one immediately.
     view_outdated: Notify,
     /// Triggers a metadata refresh when a broker goes down or the controller records an event. A hung
@@ -110,7 +110,7 @@ impl ClusterMonitor {
         Arc::new(Self {
             bootstrap,
             local,
-            watch: Mutex::new(known),
+            model: Mutex::new(known),
             view_outdated: Notify::new(),
             metadata_outdated: Notify::new(),
             probe: probe.into(),
@@ -148,7 +148,7 @@ impl ClusterMonitor {
 
     /// Locks the current cluster state.
     pub(crate) fn lock_model(&self) -> MutexGuard<'_, ClusterModel> {
-        locks::lock(&self.watch)
+        locks::lock(&self.model)
     }
 
     /// Creates a pool for one poller or query, so that each has its own timeout and connections.

@@ -7,8 +7,8 @@ use jiff::tz::TimeZone;
 use util::words::{bytes, duration, with_thousands_separators};
 
 use crate::headline::StatusIcon;
+use crate::model::BrokerState;
 use crate::view::{BrokerRow, GroupRow, TopicRow, View};
-use crate::watch::BrokerState;
 
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const BAR_COLUMNS: usize = 60;

@@ -12,8 +12,8 @@ use crate::events::Event;
 use crate::failovers::{Failover, FailoverMilestone, FailoverRow};
 use crate::flow::GroupProgress;
 use crate::headline::{Headline, headlines};
+use crate::model::{BrokerState, ClusterModel, Group, ModeAndController};
 use crate::outage::BrokerOutage;
-use crate::watch::{BrokerState, ClusterModel, Group, ModeAndController};
 
 /// The maximum numbers of partitions, replicas and topics displayed. The rest are only counted.
 const MAP_PARTITIONS_MAX: usize = 240;

@@ -227,14 +227,14 @@ mod tests {
     }
 
     fn gap(name: &str, gap_ms: u64, recovered: bool) -> PhaseStalls {
-        let silences = Vec::new();
+        let longest_stalls = Vec::new();
         PhaseStalls {
             name: name.to_owned(),
             at_ms: 0,
             gap_ms,
             partition: Some(2),
             recovered,
-            silences,
+            longest_stalls,
         }
     }
 

@@ -19,13 +19,13 @@ pub struct FaultyDisk {
     /// The data directory that faults apply to.
     pub data: PathBuf,
     /// The control file that tells `libdisk_faults.so` which disk fault to inject.
-    pub trouble: PathBuf,
+    pub control_file: PathBuf,
 }
 
 impl FaultyDisk {
     /// Creates the disk fault handle for the server whose directory is `folder`.
     pub fn of(folder: &Path) -> Self {
-        Self { data: folder.join("data"), trouble: folder.join("disk") }
+        Self { data: folder.join("data"), control_file: folder.join("disk") }
     }
 
     /// The environment variables that enable fault injection in the server's process.
@@ -33,7 +33,7 @@ impl FaultyDisk {
         vec![
             ("LD_PRELOAD", library.into()),
             ("DISK_FAULTS_BELOW", self.data.clone().into()),
-            ("DISK_FAULTS_FILE", self.trouble.clone().into()),
+            ("DISK_FAULTS_FILE", self.control_file.clone().into()),
         ]
     }
 }

@@ -24,16 +24,16 @@ const BATCH_PREFIX_BYTES: u64 = 12;
 const PROTECTED_FROM: u64 = 16;
 
 /// Sets or clears a disk's fault.
-pub(crate) fn set_fault(disk: &FaultyDisk, trouble: Option<DiskFault>) -> io::Result<()> {
-    let word = match trouble {
-        None => return remove_if_exists(&disk.trouble),
+pub(crate) fn set_fault(disk: &FaultyDisk, fault: Option<DiskFault>) -> io::Result<()> {
+    let word = match fault {
+        None => return remove_if_exists(&disk.control_file),
         Some(DiskFault::Full) => "full".to_owned(),
         Some(DiskFault::ReadOnly) => "read-only".to_owned(),
         Some(DiskFault::Failing) => "failing".to_owned(),
         Some(DiskFault::Slow { delay_ms }) => format!("slow {delay_ms}"),
     };
     remove_if_exists(&triggered_marker_path(disk))?;
-    atomic_file::write_unsynced(&disk.trouble, word.as_bytes())
+    atomic_file::write_unsynced(&disk.control_file, word.as_bytes())
 }
 
 /// Whether the injected disk fault has affected any of the server's IO calls since the fault was
@@ -43,7 +43,7 @@ pub(crate) fn was_fault_triggered(disk: &FaultyDisk) -> bool {
 }
 
 fn triggered_marker_path(disk: &FaultyDisk) -> PathBuf {
-    disk.trouble.with_extension("met")
+    disk.control_file.with_extension("met")
 }
 
 fn remove_if_exists(path: &Path) -> io::Result<()> {
@@ -144,7 +144,7 @@ mod tests {
     fn disk(folder: &Path) -> FaultyDisk {
         let data = folder.join("data");
         fs::create_dir_all(data.join("t-0")).unwrap();
-        FaultyDisk { data, trouble: folder.join("disk") }
+        FaultyDisk { data, control_file: folder.join("disk") }
     }
 
     #[test]
@@ -190,10 +190,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let disk = disk(folder.path());
         set_fault(&disk, Some(DiskFault::Slow { delay_ms: 20 })).unwrap();
-        assert_eq!(fs::read_to_string(&disk.trouble).unwrap(), "slow 20");
+        assert_eq!(fs::read_to_string(&disk.control_file).unwrap(), "slow 20");
         assert!(!was_fault_triggered(&disk));
         set_fault(&disk, None).unwrap();
         set_fault(&disk, None).unwrap();
-        assert!(!disk.trouble.exists());
+        assert!(!disk.control_file.exists());
     }
 }

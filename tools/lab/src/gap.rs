@@ -31,7 +31,7 @@ pub struct PhaseStalls {
     pub recovered: bool,
     /// The longest stall of each partition, if any.
     #[serde(skip)]
-    pub silences: Vec<Option<AckStall>>,
+    pub longest_stalls: Vec<Option<AckStall>>,
 }
 
 /// An interval in which none of a partition's pending records was acknowledged. Times are in
@@ -74,7 +74,7 @@ struct MeasurementPhase {
     name: String,
     at_us: u64,
     /// The longest stall of each partition.
-    silences: Vec<Option<AckStall>>,
+    longest_stalls: Vec<Option<AckStall>>,
     recovered: bool,
 }
 
@@ -180,7 +180,7 @@ impl StallTracker {
         self.phases.push(MeasurementPhase {
             name: name.to_owned(),
             at_us: now_us,
-            silences: vec![None; self.partitions.len()],
+            longest_stalls: vec![None; self.partitions.len()],
             recovered: true,
         });
     }
@@ -220,7 +220,7 @@ impl StallTracker {
                 partition: phase.longest_stall().map(|(partition, _)| partition),
                 name: phase.name,
                 recovered: phase.recovered,
-                silences: phase.silences,
+                longest_stalls: phase.longest_stalls,
             })
             .collect()
     }
@@ -285,14 +285,15 @@ fn keep_longer_stall(known: &mut Option<AckStall>, from_us: u64, to_us: u64) {
 
 impl MeasurementPhase {
     fn record_stall(&mut self, partition: usize, from_us: u64, to_us: u64) {
-        keep_longer_stall(&mut self.silences[partition], from_us, to_us);
+        keep_longer_stall(&mut self.longest_stalls[partition], from_us, to_us);
     }
 
     /// The longest stall and its partition.
     fn longest_stall(&self) -> Option<(usize, AckStall)> {
-        let silences = self.silences.iter().enumerate();
-        let silences = silences.filter_map(|(partition, gap)| Some((partition, (*gap)?)));
-        silences.max_by_key(|(_, gap)| gap.length_us())
+        let longest_stalls = self.longest_stalls.iter().enumerate();
+        let longest_stalls =
+            longest_stalls.filter_map(|(partition, gap)| Some((partition, (*gap)?)));
+        longest_stalls.max_by_key(|(_, gap)| gap.length_us())
     }
 
     fn longest_stall_us(&self) -> u64 {

@@ -108,7 +108,7 @@ pub(crate) fn consume_and_verify(
 ) -> Result<ConsumerResult> {
     let mut latency_us = latency_histogram();
     let mut quiet_since = None;
-    let mut trouble = None;
+    let mut last_error = None;
     while guard.received() < shared.expected.load(Ordering::Relaxed) && !shared.is_cancelled() {
         match consumer.poll(POLL_TIMEOUT) {
             Some(Ok(message)) => {
@@ -126,7 +126,7 @@ pub(crate) fn consume_and_verify(
                 quiet_since = None;
                 continue;
             }
-            Some(Err(error)) => trouble = Some(error),
+            Some(Err(error)) => last_error = Some(error),
             None => {}
         }
         let known = shared.expected.load(Ordering::Relaxed) != u64::MAX;
@@ -135,7 +135,7 @@ pub(crate) fn consume_and_verify(
             break;
         }
     }
-    match trouble {
+    match last_error {
         // librdkafka retries by itself, so an error matters only if no record arrived.
         Some(error) if guard.received() == 0 => {
             Err(error).context("the consumer received no records")

@@ -48,17 +48,17 @@ const DIGITS_MAX: usize = 20;
 
 struct FaultyDisk {
     below: PathBuf,
-    trouble: PathBuf,
+    control_file: PathBuf,
     met: PathBuf,
 }
 
 static DISK: LazyLock<Option<FaultyDisk>> = LazyLock::new(|| {
-    let trouble: PathBuf = std::env::var_os("DISK_FAULTS_FILE")?.into();
-    let mut met = trouble.clone().into_os_string();
+    let control_file: PathBuf = std::env::var_os("DISK_FAULTS_FILE")?.into();
+    let mut met = control_file.clone().into_os_string();
     met.push(".met");
     Some(FaultyDisk {
         below: std::env::var_os("DISK_FAULTS_BELOW")?.into(),
-        trouble,
+        control_file,
         met: met.into(),
     })
 });
@@ -86,8 +86,8 @@ impl FaultyDisk {
 
     /// Sleeps for a slow disk, or returns the errno to fail with.
     fn apply_fault(&self, operation: DiskOperation) -> Result<(), c_int> {
-        let trouble = std::fs::read_to_string(&self.trouble).unwrap_or_default();
-        let mut words = trouble.split_whitespace();
+        let fault = std::fs::read_to_string(&self.control_file).unwrap_or_default();
+        let mut words = fault.split_whitespace();
         let error = match (words.next(), operation) {
             (None, _)
             | (Some("full" | "read-only"), DiskOperation::Sync)
@@ -102,7 +102,7 @@ impl FaultyDisk {
                 0
             }
             (Some(word), _) => {
-                panic!("{}: unknown disk fault '{word}'", self.trouble.display())
+                panic!("{}: unknown disk fault '{word}'", self.control_file.display())
             }
         };
         // Record for the test harness that the fault was hit. The harness may be gone, so ignore

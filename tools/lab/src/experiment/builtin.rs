@@ -213,17 +213,17 @@ mod tests {
         // The template's comments list the fault actions with example settings. Check that each
         // action parses with those settings.
         let (before, fault) = TEMPLATE.split_once("kill = \"leader 0\"\n").unwrap();
-        let acts = before.lines().filter_map(|line| line.strip_prefix("#   "));
-        let acts = acts.filter(|line| line.starts_with(|it: char| it.is_ascii_lowercase()));
+        let kinds = before.lines().filter_map(|line| line.strip_prefix("#   "));
+        let kinds = kinds.filter(|line| line.starts_with(|it: char| it.is_ascii_lowercase()));
         let mut count = 0;
-        for line in acts {
-            let act = line.split(' ').next().unwrap();
+        for line in kinds {
+            let kind = line.split(' ').next().unwrap();
             let named = line.split([',', ':', ';']).map(str::trim);
             let named = named.filter(|it| it.contains(" = "));
             let named = named.map(|setting| setting.split(" or ").next().unwrap());
             let mut written: String = named.map(|setting| format!("{setting}\n")).collect();
-            if !written.starts_with(&format!("{act} = ")) {
-                written += &format!("{act} = \"leader 0\"\n");
+            if !written.starts_with(&format!("{kind} = ")) {
+                written += &format!("{kind} = \"leader 0\"\n");
             }
             let rest = if line.contains("omit for_s") {
                 fault.replace("\nfor_s = 2", "")
@@ -233,12 +233,12 @@ mod tests {
             parse(&format!("{before}{written}{rest}"));
             count += 1;
         }
-        assert!(count > 11, "{count} acts");
+        assert!(count > 11, "{count} kinds");
         // The template's comments list the fault targets in quotes. Check that each of them parses.
-        let (_, whom) = before.rsplit_once("Targets are resolved").unwrap();
-        let whom: Vec<&str> = whom.split('"').skip(1).step_by(2).collect();
-        assert!(whom.len() > 9, "{whom:?}");
-        for name in whom {
+        let (_, targets) = before.rsplit_once("Targets are resolved").unwrap();
+        let targets: Vec<&str> = targets.split('"').skip(1).step_by(2).collect();
+        assert!(targets.len() > 9, "{targets:?}");
+        for name in targets {
             parse(&format!("{before}kill = \"{name}\"\n{fault}"));
         }
     }

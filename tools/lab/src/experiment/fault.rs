@@ -17,13 +17,13 @@ pub struct Fault {
     /// The maximum random delay added to the fault's start time, in seconds.
     pub spread_s: f64,
     /// The kind of fault.
-    pub act: FaultKind,
+    pub kind: FaultKind,
     /// The target servers. Empty for a cluster-wide action.
-    pub whom: Vec<FaultTarget>,
+    pub targets: Vec<FaultTarget>,
     /// For a network fault, the peers whose links are affected. Empty means all other servers.
     pub from: Vec<FaultTarget>,
     /// How long until the fault is healed.
-    pub lasts: FaultDuration,
+    pub duration: FaultDuration,
     /// If set, the fault is delayed until a switch between ZooKeeper mode and raft mode has reached
     /// this step.
     pub during: Option<SwitchStep>,
@@ -40,7 +40,7 @@ pub struct Fault {
 impl Fault {
     /// The fault's targets, followed by the peers of a network fault.
     pub(crate) fn targets_and_peers(&self) -> impl Iterator<Item = &FaultTarget> {
-        self.whom.iter().chain(&self.from)
+        self.targets.iter().chain(&self.from)
     }
 
     /// Whether the fault may affect a link between two ZooKeeper servers.
@@ -51,10 +51,10 @@ impl Fault {
                 .iter()
                 .any(|it| it.requires_zookeeper() || matches!(it, All | Majority | QuorumLeader))
         };
-        let stays_together =
-            matches!(self.act, FaultKind::Cut(_)) && self.whom.contains(&FaultTarget::ZooKeepers);
-        self.act.is_network_fault()
-            && includes_one(&self.whom)
+        let stays_together = matches!(self.kind, FaultKind::Cut(_))
+            && self.targets.contains(&FaultTarget::ZooKeepers);
+        self.kind.is_network_fault()
+            && includes_one(&self.targets)
             && (self.from.is_empty() || includes_one(&self.from))
             && !stays_together
     }
@@ -294,7 +294,7 @@ enum RawSwitchValue {
     Mode,
 }
 
-const ACTS: &str = "kill, stop, pause, restart, join, cut, delay, throttle, disk, unplug, flip, replace, \
+const ACTIONS: &str = "kill, stop, pause, restart, join, cut, delay, throttle, disk, unplug, flip, replace, \
                     switch, clock, lose_response, none";
 /// The default of `wait_s`.
 const WAIT_S: f64 = 15.0;
@@ -348,22 +348,22 @@ impl RawFault {
         ];
         let mut given = given
             .into_iter()
-            .filter_map(|(whom, act)| Some((whom?.0, act)))
+            .filter_map(|(targets, kind)| Some((targets?.0, kind)))
             .chain(self.lose_response.map(|_| (Vec::new(), FaultKind::LoseResponse)))
             .chain(self.none.then_some((Vec::new(), FaultKind::None)));
         let one = given
             .next()
-            .ok_or_else(|| format!("the fault has no action; specify one of {ACTS}"))?;
+            .ok_or_else(|| format!("the fault has no action; specify one of {ACTIONS}"))?;
         match given.next() {
             Some(_) => Err(format!(
-                "a fault can have only one action; use a separate [[fault]] for each ({ACTS})"
+                "a fault can have only one action; use a separate [[fault]] for each ({ACTIONS})"
             )),
             None => Ok(one),
         }
     }
 
     /// Extracts the request at which the fault is aimed.
-    fn take_aim(&mut self, act: FaultKind) -> Result<Option<Aim>, &'static str> {
+    fn take_aim(&mut self, kind: FaultKind) -> Result<Option<Aim>, &'static str> {
         let given = [
             (Side::Before, self.before),
             (Side::After, self.after),
@@ -385,7 +385,7 @@ impl RawFault {
             (given.next().is_some(), "specify only one of before, after and lose_response"),
             (self.during.is_some(), "a fault waits either for a request or for a mode switch step"),
             (
-                act.runs_to_completion() && act != FaultKind::LoseResponse,
+                kind.runs_to_completion() && kind != FaultKind::LoseResponse,
                 "`before` and `after` are only valid with an action that has a duration",
             ),
             (
@@ -399,16 +399,17 @@ impl RawFault {
         }
     }
 
-    fn inapplicable_key_error(&self, act: FaultKind) -> Option<&'static str> {
-        let slow = act == FaultKind::Disk(DiskFault::Slow { delay_ms: self.delay_ms.unwrap_or(0) });
-        let delay = matches!(act, FaultKind::Delay { .. });
+    fn inapplicable_key_error(&self, kind: FaultKind) -> Option<&'static str> {
+        let slow =
+            kind == FaultKind::Disk(DiskFault::Slow { delay_ms: self.delay_ms.unwrap_or(0) });
+        let delay = matches!(kind, FaultKind::Delay { .. });
         let strays = [
             (
-                self.way.is_some() && !matches!(act, FaultKind::Cut(_)),
+                self.way.is_some() && !matches!(kind, FaultKind::Cut(_)),
                 "`way` is only valid with cut",
             ),
             (
-                self.from.is_some() && !act.is_network_fault(),
+                self.from.is_some() && !kind.is_network_fault(),
                 "`from` is only valid with cut, delay and throttle",
             ),
             (
@@ -417,23 +418,23 @@ impl RawFault {
             ),
             (self.jitter_ms.is_some() && !delay, "`jitter_ms` is only valid with delay"),
             (
-                self.kb_per_s.is_some() && !matches!(act, FaultKind::Throttle { .. }),
+                self.kb_per_s.is_some() && !matches!(kind, FaultKind::Throttle { .. }),
                 "`kb_per_s` is only valid with throttle",
             ),
             (
-                self.skew_ms.is_some() && !matches!(act, FaultKind::Clock { .. }),
+                self.skew_ms.is_some() && !matches!(kind, FaultKind::Clock { .. }),
                 "`skew_ms` is only valid with clock",
             ),
             (
-                self.is.is_some() && !matches!(act, FaultKind::Disk(_)),
+                self.is.is_some() && !matches!(kind, FaultKind::Disk(_)),
                 "`is` is only valid with disk",
             ),
             (
                 self.transient
-                    && act != FaultKind::Pause
-                    && !act.is_network_fault()
+                    && kind != FaultKind::Pause
+                    && !kind.is_network_fault()
                     && !slow
-                    && !matches!(act, FaultKind::Clock { .. }),
+                    && !matches!(kind, FaultKind::Clock { .. }),
                 "`transient` is only valid with pause, cut, delay, throttle, clock or a slow disk",
             ),
         ];
@@ -445,8 +446,8 @@ impl TryFrom<RawFault> for Fault {
     type Error = String;
 
     fn try_from(mut form: RawFault) -> Result<Self, String> {
-        let (whom, act) = form.take_targets_and_kind()?;
-        match act {
+        let (targets, kind) = form.take_targets_and_kind()?;
+        match kind {
             FaultKind::Delay { delay_ms: 0, jitter_ms: 0 } => {
                 return Err("delay requires delay_ms or jitter_ms".into());
             }
@@ -454,39 +455,39 @@ impl TryFrom<RawFault> for Fault {
             FaultKind::Throttle { kb_per_s: 0 } => return Err("throttle requires kb_per_s".into()),
             _ => {}
         }
-        if let Some(reason) = form.inapplicable_key_error(act) {
+        if let Some(reason) = form.inapplicable_key_error(kind) {
             return Err(reason.into());
         }
-        let (aim, hold_s) = (form.take_aim(act)?, form.hold_s.unwrap_or(0.0));
+        let (aim, hold_s) = (form.take_aim(kind)?, form.hold_s.unwrap_or(0.0));
         let from = form.from.take().map(|from| from.0).unwrap_or_default();
-        if aim.is_none() && whom.iter().chain(&from).any(|it| *it == FaultTarget::Receiver) {
+        if aim.is_none() && targets.iter().chain(&from).any(|it| *it == FaultTarget::Receiver) {
             return Err(
                 "the target 'receiver' requires a request, such as before = \"Produce\"".into()
             );
         }
-        if form.during.is_none() && whom.iter().any(|whom| whom.requires_mode_switch()) {
+        if form.during.is_none() && targets.iter().any(|it| it.requires_mode_switch()) {
             let reason = "the targets 'controller old', 'controller new' and 'command' require \
                           `during` to be set to a mode switch step";
             return Err(reason.into());
         }
-        if whom.contains(&FaultTarget::Command) && act != FaultKind::Kill {
+        if targets.contains(&FaultTarget::Command) && kind != FaultKind::Kill {
             return Err("the target 'command' only supports kill".into());
         }
-        let is_deployment = matches!(act, FaultKind::Restart | FaultKind::Join)
-            && whom == [FaultTarget::Application];
-        if act == FaultKind::Join && !is_deployment {
+        let is_deployment = matches!(kind, FaultKind::Restart | FaultKind::Join)
+            && targets == [FaultTarget::Application];
+        if kind == FaultKind::Join && !is_deployment {
             return Err("join only supports the target 'application'".into());
         }
-        if whom.contains(&FaultTarget::Application)
-            && !matches!(act, FaultKind::Kill | FaultKind::Stop | FaultKind::Pause)
-            && !act.is_network_fault()
+        if targets.contains(&FaultTarget::Application)
+            && !matches!(kind, FaultKind::Kill | FaultKind::Stop | FaultKind::Pause)
+            && !kind.is_network_fault()
             && !is_deployment
         {
             let reason = "the target 'application' supports kill, stop, pause, cut, delay and \
                           throttle, and as the only target restart and join";
             return Err(reason.into());
         }
-        let lasts = match (act.runs_to_completion(), form.for_s, form.for_sessions) {
+        let duration = match (kind.runs_to_completion(), form.for_s, form.for_sessions) {
             (_, Some(_), Some(_)) => return Err("specify for_s or for_sessions, not both".into()),
             (true, None, None) => FaultDuration::Once,
             (true, ..) => {
@@ -507,6 +508,18 @@ impl TryFrom<RawFault> for Fault {
             return Err("times must be between 0 and 86400 seconds".into());
         }
         let RawFault { at_s, spread_s, during, transient, .. } = form;
-        Ok(Self { at_s, spread_s, act, whom, from, lasts, during, aim, hold_s, wait_s, transient })
+        Ok(Self {
+            at_s,
+            spread_s,
+            kind,
+            targets,
+            from,
+            duration,
+            during,
+            aim,
+            hold_s,
+            wait_s,
+            transient,
+        })
     }
 }

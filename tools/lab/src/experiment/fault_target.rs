@@ -241,11 +241,12 @@ impl<'de> Deserialize<'de> for TargetList {
 
             fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<TargetList, A::Error> {
                 let texts = Vec::<String>::deserialize(SeqAccessDeserializer::new(list))?;
-                let whom = texts.iter().map(|text| text.parse().map_err(serde::de::Error::custom));
-                let whom: Vec<FaultTarget> = whom.collect::<Result<_, A::Error>>()?;
-                match whom.is_empty() {
+                let targets =
+                    texts.iter().map(|text| text.parse().map_err(serde::de::Error::custom));
+                let targets: Vec<FaultTarget> = targets.collect::<Result<_, A::Error>>()?;
+                match targets.is_empty() {
                     true => Err(serde::de::Error::custom("the list of targets is empty")),
-                    false => Ok(TargetList(whom)),
+                    false => Ok(TargetList(targets)),
                 }
             }
         }

@@ -239,7 +239,7 @@ impl Experiment {
 
     /// The latest end of any fault, in seconds after the load has become steady.
     pub fn last_fault_end_s(&self, session_ms: u32) -> f64 {
-        let end = |it: &Fault| it.at_s + it.spread_s + it.hold_s + it.lasts.seconds(session_ms);
+        let end = |it: &Fault| it.at_s + it.spread_s + it.hold_s + it.duration.seconds(session_ms);
         let ends = self.faults.iter().map(end);
         ends.fold(0.0, f64::max)
     }
@@ -271,7 +271,7 @@ impl Experiment {
     /// network faults and latency.
     pub fn needs_proxies(&self) -> bool {
         let is_between_servers =
-            |it: &Fault| it.act.is_network_fault() && it.whom != [FaultTarget::Application];
+            |it: &Fault| it.kind.is_network_fault() && it.targets != [FaultTarget::Application];
         !self.topology.regions.is_empty() || self.faults.iter().any(is_between_servers)
     }
 
@@ -283,7 +283,7 @@ impl Experiment {
 
     /// Whether a fault changes a wall clock.
     pub fn skews_clocks(&self) -> bool {
-        self.faults.iter().any(|it| matches!(it.act, FaultKind::Clock { .. }))
+        self.faults.iter().any(|it| matches!(it.kind, FaultKind::Clock { .. }))
     }
 
     /// Whether the experiment requires a user application instead of the built-in workload.
@@ -301,12 +301,12 @@ impl Experiment {
     }
 
     pub fn needs_disk_fault_injection(&self) -> bool {
-        self.faults.iter().any(|fault| fault.act.is_disk_fault())
+        self.faults.iter().any(|fault| fault.kind.is_disk_fault())
     }
 
     /// Whether a fault switches the cluster between ZooKeeper mode and raft mode.
     pub fn switches_the_mode(&self) -> bool {
-        self.faults.iter().any(|fault| fault.act == FaultKind::Switch)
+        self.faults.iter().any(|fault| fault.kind == FaultKind::Switch)
     }
 }
 

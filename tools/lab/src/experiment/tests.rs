@@ -64,7 +64,7 @@ fn an_override_replaces_any_setting() {
     assert_eq!(it.load.producer.0["linger.ms"], "50");
     assert_eq!(it.cluster.set.0["log.segment.bytes"], "4096");
     assert_eq!(
-        (it.timeouts, it.faults[0].lasts),
+        (it.timeouts, it.faults[0].duration),
         (TimeoutPreset::Equal, FaultDuration::Seconds(2.5))
     );
     let error = parse("", &[("load.ack", "1")]).unwrap_err();
@@ -115,7 +115,7 @@ fn settings_that_would_make_a_report_wrong_are_rejected_by_name() {
 #[test]
 fn overriding_for_sessions_replaces_a_duration_in_seconds() {
     let experiment = parse("", &[("fault.for_sessions", "2")]).unwrap();
-    assert_eq!(experiment.faults[0].lasts.seconds(3000), 6.0);
+    assert_eq!(experiment.faults[0].duration.seconds(3000), 6.0);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use util::words::capitalize;
 
 use super::charts::{Scale, bar, format_number, horizontal_line, plot_frame, svg_text};
 use super::page::{Cell, Row, figure, note, section, table};
-use crate::run::cycle::FaultSummary;
+use crate::run::results::FaultSummary;
 
 /// The maximum number of anomalies that are drawn.
 const DRAWN_MAX: usize = 20;

@@ -11,7 +11,7 @@ use util::words::{duration, plain_count_with_noun};
 
 use super::guarantees::TrialResult;
 use crate::experiment::{Trial, TrialOptions};
-use crate::run::cycle::ApplicationResult;
+use crate::run::results::ApplicationResult;
 
 /// A shorter wait is not mentioned in an answer, unless it exceeds the user's limit.
 const STALL_MENTIONED_MS: f64 = 5000.0;

@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 use super::differences::{self, ConditionDifference};
 use super::not_shown::caveats;
 use crate::experiment::{Limits, MeasuredOperation, TimeoutPreset};
-use crate::run::cycle::{
+use crate::run::results::{
     AcksAroundFault, Anomaly, ApplicationResult, CheckerSelfTest, ClusterEvent,
     ClusterResourceUsage, ConsumerGroupStats, FailoverPhaseDurations, IncompleteMetrics,
     LostRecord, RepeatResult, ResourceUsage, ThroughputLatencySeries, ViolationCounts,
 };
 use crate::run::{
     CriticalPath, HostInfo, Latencies, QuorumElectionStats, ReportedClusterSetup, RunPlan,
-    RunResults, TestConditions, cycle::LongestStalls,
+    RunResults, TestConditions, results::LongestStalls,
 };
 use critical_path::{PlaybackTimelines, SwitchReplay};
 use history::VerdictKind;

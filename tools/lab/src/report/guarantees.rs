@@ -15,7 +15,7 @@ use super::page::{
     report_header, section, table,
 };
 use crate::experiment::{Trial, TrialOptions};
-use crate::run::cycle::ApplicationResult;
+use crate::run::results::ApplicationResult;
 
 /// The field names are stable, because scripts read them.
 #[derive(Debug, Clone, Serialize)]

@@ -7,7 +7,7 @@ use util::words::{list, plain_count_with_noun};
 use super::data::{Caveat, Report};
 use crate::experiment::{ClientProfile, Experiment, FaultKind, FaultTarget, Limits};
 use crate::run::RunResults;
-use crate::run::cycle::ApplicationResult;
+use crate::run::results::ApplicationResult;
 
 impl Caveat {
     pub(super) fn unique_from_reports<'a>(
@@ -38,8 +38,8 @@ pub(super) fn caveats(experiment: &Experiment, results: &RunResults) -> Vec<Cave
                    they wait up to 60 s for a broker that hangs. Use --set load.profile=default";
         add("Clients with default settings", why.into());
     }
-    let acts: Vec<FaultKind> = experiment.faults.iter().map(|fault| fault.act).collect();
-    if acts.contains(&FaultKind::Kill) {
+    let kinds: Vec<FaultKind> = experiment.faults.iter().map(|fault| fault.kind).collect();
+    if kinds.contains(&FaultKind::Kill) {
         let why = "A killed process is detected as soon as its connections close, but a failed \
                    host is only detected by a session timeout. Run leader-pause to test this";
         add("Host failure", why.into());
@@ -47,7 +47,7 @@ pub(super) fn caveats(experiment: &Experiment, results: &RunResults) -> Vec<Cave
             "Unflushed data in the page cache survives SIGKILL. Run power-loss to test losing it";
         add("Power loss", why.into());
     }
-    if acts.iter().any(|act| act.is_network_fault()) {
+    if kinds.iter().any(|kind| kind.is_network_fault()) {
         let why = "Faults only affected traffic between servers. Clients could reach every broker";
         add("Network partitions between clients and brokers", why.into());
     }
@@ -103,7 +103,7 @@ fn application_caveats(experiment: &Experiment, runs: &[&ApplicationResult]) -> 
         "The writes to {} did not recur before the fault, so they did not have to resume",
         list(&rare)
     );
-    let kills = experiment.faults.iter().any(|it| it.whom.contains(&FaultTarget::Application));
+    let kills = experiment.faults.iter().any(|it| it.targets.contains(&FaultTarget::Application));
     let is_traced = runs
         .iter()
         .flat_map(|it| it.topics.values())

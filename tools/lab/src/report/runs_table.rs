@@ -6,7 +6,7 @@ use util::words::with_thousands_separators;
 
 use super::data::{RepeatSummary, Report};
 use super::page::{Cell, Row, row_cells, table};
-use crate::run::cycle::IncompleteMetrics;
+use crate::run::results::IncompleteMetrics;
 
 /// Each run comes with its label and its subdirectory.
 pub(super) fn render<'a>(

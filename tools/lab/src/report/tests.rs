@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::experiment::{Experiment, Sweep};
-use crate::run::cycle::RepeatResult;
+use crate::run::results::RepeatResult;
 use crate::run::{HostInfo, LabRunCommand, ReportedClusterSetup, RunOptions, TestConditions};
 use history::VerdictKind;
 

@@ -17,8 +17,8 @@ pub(super) enum ProcessState {
 }
 
 impl ProcessState {
-    pub(super) fn during_fault(act: FaultKind) -> Self {
-        match injection_signal(act) {
+    pub(super) fn during_fault(kind: FaultKind) -> Self {
+        match injection_signal(kind) {
             None => Self::Running,
             Some(Signal::Pause) => Self::Paused,
             Some(_) => Self::Down,
@@ -31,8 +31,8 @@ impl ProcessState {
 pub(super) struct ActiveFaults(BTreeMap<usize, (FaultKind, Vec<ServerId>)>);
 
 impl ActiveFaults {
-    pub(super) fn begin(&mut self, number: usize, act: FaultKind, servers: &[ServerId]) {
-        self.0.insert(number, (act, servers.to_vec()));
+    pub(super) fn begin(&mut self, number: usize, kind: FaultKind, servers: &[ServerId]) {
+        self.0.insert(number, (kind, servers.to_vec()));
     }
 
     pub(super) fn end(&mut self, number: usize) {
@@ -46,12 +46,12 @@ impl ActiveFaults {
     /// Oldest first.
     pub(super) fn affecting(&self, server: ServerId) -> impl Iterator<Item = (usize, FaultKind)> {
         let all = self.0.iter().filter(move |(_, (_, servers))| servers.contains(&server));
-        all.map(|(number, (act, _))| (*number, *act))
+        all.map(|(number, (kind, _))| (*number, *kind))
     }
 
     pub(super) fn required_process_state(&self, server: ServerId) -> ProcessState {
         self.affecting(server)
-            .map(|(_, act)| ProcessState::during_fault(act))
+            .map(|(_, kind)| ProcessState::during_fault(kind))
             .max()
             .unwrap_or(ProcessState::Running)
     }
@@ -59,13 +59,14 @@ impl ActiveFaults {
     /// The server's total clock skew in milliseconds, summed over all active clock faults that
     /// target it.
     pub(super) fn skew_ms(&self, server: ServerId) -> i64 {
-        let skew =
-            |(_, act)| if let FaultKind::Clock { skew_ms } = act { i64::from(skew_ms) } else { 0 };
+        let skew = |(_, kind)| {
+            if let FaultKind::Clock { skew_ms } = kind { i64::from(skew_ms) } else { 0 }
+        };
         self.affecting(server).map(skew).sum()
     }
 
     pub(super) fn worst_disk_fault(&self, server: ServerId) -> Option<DiskFault> {
-        let faults = self.affecting(server).filter_map(|(_, act)| match act {
+        let faults = self.affecting(server).filter_map(|(_, kind)| match kind {
             FaultKind::Disk(fault) => Some(fault),
             _ => None,
         });
@@ -86,14 +87,14 @@ mod tests {
     fn a_server_is_restored_only_when_its_last_fault_ends() {
         let (broker, slow) = (ServerId::broker(1), DiskFault::Slow { delay_ms: 5 });
         let mut active = ActiveFaults::default();
-        let acts = [
+        let kinds = [
             FaultKind::Kill,
             FaultKind::Disk(DiskFault::Full),
             FaultKind::Pause,
             FaultKind::Pause,
             FaultKind::Disk(slow),
         ];
-        (0..).zip(acts).for_each(|(number, act)| active.begin(number, act, &[broker]));
+        (0..).zip(kinds).for_each(|(number, kind)| active.begin(number, kind, &[broker]));
         assert_eq!(
             [1, 2].map(|id| active.required_process_state(ServerId::broker(id))),
             [ProcessState::Down, ProcessState::Running]

@@ -119,7 +119,7 @@ impl AdminProbe {
         self.tasks.shutdown().await;
         let gaps = std::mem::replace(&mut *lock(&self.gaps), StallTracker::new(1));
         let phases = gaps.finish(self.clock.now_us());
-        let gap = phases.last().and_then(|phase| phase.silences[0]);
+        let gap = phases.last().and_then(|phase| phase.longest_stalls[0]);
         // Clone the list, because a request that is being cancelled may still record its result in
         // it.
         let writes = lock(&self.writes).clone();

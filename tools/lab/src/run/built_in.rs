@@ -14,15 +14,15 @@ use util::locks::lock;
 
 use super::admin::{AdminProbe, AdminProbeResult};
 use super::conditions::TestConditions;
-use super::cycle::{
-    Anomaly, ClusterEvent, ConsumerGroupStats, LongestStalls, LostRecord, RepeatResult,
-    ViolationCounts,
-};
 use super::folder::SavedHistory;
 use super::inject::InjectorEvent;
 use super::metadata_watcher::ReportedMetadata;
 use super::repeat_result::{self, ClientMeasurements};
 use super::replay::CLIENT_LANE;
+use super::results::{
+    Anomaly, ClusterEvent, ConsumerGroupStats, LongestStalls, LostRecord, RepeatResult,
+    ViolationCounts,
+};
 use super::standby::Standby;
 use super::supervisor::ApplicationSupervisor;
 use super::verdict::VerdictInputs;

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use util::locks::lock;
 use util::procinfo;
 
-use super::cycle::{ClusterResourceUsage, IncompleteMetrics, ResourceUsage};
+use super::results::{ClusterResourceUsage, IncompleteMetrics, ResourceUsage};
 use crate::system::SystemUnderTest;
 
 /// The sampling interval. It bounds the usage that is missed when a process exits between samples.

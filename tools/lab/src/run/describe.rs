@@ -14,10 +14,10 @@ pub(super) fn describe_planned_fault(fault: &Fault, session_ms: u32) -> String {
     if fault.spread_s > 0.0 {
         text += &format!(" to {}", seconds(fault.at_s + fault.spread_s));
     }
-    if fault.lasts != FaultDuration::Once {
-        text += &format!(" s for {}", seconds(fault.lasts.seconds(session_ms)));
+    if fault.duration != FaultDuration::Once {
+        text += &format!(" s for {}", seconds(fault.duration.seconds(session_ms)));
     }
-    let strength = match fault.act {
+    let strength = match fault.kind {
         FaultKind::Delay { delay_ms, jitter_ms: 0 }
         | FaultKind::Disk(DiskFault::Slow { delay_ms }) => {
             format!(" by {delay_ms} ms")
@@ -35,7 +35,7 @@ pub(super) fn describe_planned_fault(fault: &Fault, session_ms: u32) -> String {
 
 /// For example, `killed broker 2 (the leader of partition 0)`.
 pub(super) fn describe_injected_fault(fault: &Fault, servers: &[ServerId]) -> String {
-    let verb = match fault.act {
+    let verb = match fault.kind {
         FaultKind::Kill => "killed",
         FaultKind::Stop => "shut down",
         FaultKind::Pause => "paused",
@@ -63,14 +63,14 @@ pub(super) fn describe_injected_fault(fault: &Fault, servers: &[ServerId]) -> St
         FaultKind::None => return "injected no fault".into(),
         FaultKind::Switch => return "started a mode switch".into(),
     };
-    let roles = |whom: &[FaultTarget]| {
-        whom.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
+    let roles = |targets: &[FaultTarget]| {
+        targets.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
     };
     let from = match fault.from.as_slice() {
         [] => String::new(),
         from => format!(" from {}", roles(from)),
     };
-    let what = match fault.whom.as_slice() {
+    let what = match fault.targets.as_slice() {
         [
             all @ (FaultTarget::All
             | FaultTarget::Brokers
@@ -87,8 +87,8 @@ pub(super) fn describe_injected_fault(fault: &Fault, servers: &[ServerId]) -> St
         ] if !servers.is_empty() => {
             format!("{verb} {}{from}", join_server_names(servers))
         }
-        whom if servers.is_empty() => format!("{verb} {}{from}", roles(whom)),
-        whom => format!("{verb} {} ({}){from}", join_server_names(servers), roles(whom)),
+        targets if servers.is_empty() => format!("{verb} {}{from}", roles(targets)),
+        targets => format!("{verb} {} ({}){from}", join_server_names(servers), roles(targets)),
     };
     match (fault.during, &fault.aim) {
         (Some(step), _) => format!("{what} at switch step '{step}'"),

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds;
 use super::conditions::TestConditions;
-use super::cycle::FailoverPhaseDurations;
 use super::measures::us_to_rounded_ms;
+use super::results::FailoverPhaseDurations;
 use crate::experiment::MeasuredOperation;
 
 /// The chain of server events that determined an outage's duration.

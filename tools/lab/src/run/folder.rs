@@ -28,7 +28,7 @@ use util::atomic_file::{self, PendingFile};
 use util::text;
 use util::words::plain_count_with_noun;
 
-use super::cycle::RepeatResult;
+use super::results::RepeatResult;
 use crate::experiment::{Experiment, TimeoutPreset};
 use crate::system::SystemUnderTest;
 

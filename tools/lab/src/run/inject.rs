@@ -171,47 +171,50 @@ impl<'a> FaultInjector<'a> {
                     let (mut injected, opened) =
                         self.inject(fault, held, done.len(), &mut notify).await?;
                     connections.insert(done.len(), opened);
-                    if injection_signal(fault.act).is_some() {
+                    if injection_signal(fault.kind).is_some() {
                         watches.insert(done.len(), self.endpoints.start_probing(&injected.servers));
                         if !fault.transient {
                             notify(InjectorEvent::Applied);
                         }
                     }
-                    match (fault.act, fault.lasts) {
+                    match (fault.kind, fault.duration) {
                         (FaultKind::LoseResponse | FaultKind::None, _) => {
                             injected.until_us = Some(self.clock.now_us());
                             notify(InjectorEvent::Applied);
                         }
-                        (act, FaultDuration::Once) if fault.whom == [FaultTarget::Application] => {
+                        (kind, FaultDuration::Once)
+                            if fault.targets == [FaultTarget::Application] =>
+                        {
                             let application =
                                 self.application.context("no application is running")?.clone();
                             let (clock, number) = (self.clock, done.len());
                             background_tasks.spawn(async move {
-                                let what = application.deploy(act == FaultKind::Join).await;
+                                let what = application.deploy(kind == FaultKind::Join).await;
                                 (number, clock.now_us(), what)
                             });
                         }
                         (_, FaultDuration::Once) => {
                             let (system, clock) = (self.system.clone(), self.clock);
                             let (servers, number) = (injected.servers.clone(), done.len());
-                            let (act, endpoints) = (fault.act, self.endpoints.clone());
+                            let (kind, endpoints) = (fault.kind, self.endpoints.clone());
                             let active = self.active.clone();
                             let (kill, killed) = oneshot::channel();
-                            if let (FaultKind::Switch, Some(switch)) = (act, &mut self.switch) {
+                            if let (FaultKind::Switch, Some(switch)) = (kind, &mut self.switch) {
                                 switch.kill_command = Some(kill);
                             }
                             background_tasks.spawn(async move {
                                 let what = tokio::select! {
-                                    what = run_cluster_operation(system.as_ref(), act, &servers, &endpoints, &active) => what,
+                                    what = run_cluster_operation(system.as_ref(), kind, &servers, &endpoints, &active) => what,
                                     Ok(()) = killed => Ok(("the switch command was killed".into(), None)),
                                 };
                                 (number, clock.now_us(), what)
                             });
                         }
-                        (_, lasts) => {
-                            let lasts_s = lasts.seconds(self.system.broker_session_timeout_ms());
+                        (_, duration) => {
+                            let duration_s =
+                                duration.seconds(self.system.broker_session_timeout_ms());
                             schedule.restore_at(
-                                injected.at_us + microseconds(lasts_s),
+                                injected.at_us + microseconds(duration_s),
                                 index,
                                 done.len(),
                             );
@@ -226,7 +229,7 @@ impl<'a> FaultInjector<'a> {
                     } else if !fault.transient {
                         notify(InjectorEvent::Applied);
                     }
-                    let is_pause = fault.act == FaultKind::Pause;
+                    let is_pause = fault.kind == FaultKind::Pause;
                     // Take the connections that were opened before the fault. For a pause, skip the
                     // check that they survived if a later fault targeted the same broker, because
                     // that fault may have killed it.
@@ -275,7 +278,7 @@ impl<'a> FaultInjector<'a> {
         let (receiver, instance) =
             held.as_ref().map(|it| (it.route.broker, it.route.instance)).unzip();
         let targets = TargetResolver { receiver, ..self.targets };
-        let meant = targets.resolve_all(&fault.whom, &mut self.random).await?;
+        let meant = targets.resolve_all(&fault.targets, &mut self.random).await?;
         let running = targets.running_servers()?;
         // Target the running servers, and also those that another active fault has stopped, because
         // the other fault may end before this one.
@@ -290,15 +293,15 @@ impl<'a> FaultInjector<'a> {
             format!("the target was not running ({})", join_server_names(&Vec::from_iter(meant)))
         });
         if servers.is_empty()
-            && !self.targets_application(&fault.whom)
-            && fault.whom.iter().any(|whom| !whom.requires_mode_switch())
+            && !self.targets_application(&fault.targets)
+            && fault.targets.iter().any(|it| !it.requires_mode_switch())
         {
             idle.get_or_insert_with(|| "the cluster has no such servers".into());
         }
-        if fault.act.is_network_fault() && links.is_empty() {
+        if fault.kind.is_network_fault() && links.is_empty() {
             idle.get_or_insert_with(|| "the fault matched no link between servers".into());
         }
-        let isolated = fault.act.is_network_fault().then(|| network_faults::smaller_side(&links));
+        let isolated = fault.kind.is_network_fault().then(|| network_faults::smaller_side(&links));
         let affected = isolated.as_ref().unwrap_or(&servers);
         let is_alone = lock(&self.active).is_empty();
         let led = match is_alone {
@@ -311,7 +314,7 @@ impl<'a> FaultInjector<'a> {
             }
         };
         let mut servers = servers;
-        if fault.act == FaultKind::Switch {
+        if fault.kind == FaultKind::Switch {
             let active =
                 targets.resolve_all(&[FaultTarget::ActiveController], &mut self.random).await?;
             let old = active.first().context("no controller is active")?;
@@ -323,35 +326,35 @@ impl<'a> FaultInjector<'a> {
             // because a step such as the metadata freeze is short.
             let switch = self.switch.as_mut().context("no mode switch is in progress")?;
             switch.wait_for_step(step).await?;
-            servers.extend(fault.whom.iter().filter_map(|whom| switch.resolve_controller(whom)));
+            servers.extend(fault.targets.iter().filter_map(|it| switch.resolve_controller(it)));
         }
         let mut injected = InjectedFault {
             what: describe_injected_fault(fault, &servers),
             led,
             affected: isolated.unwrap_or_else(|| servers.clone()),
-            targets_application: self.targets_application(&fault.whom)
-                || fault.act == FaultKind::LoseResponse,
+            targets_application: self.targets_application(&fault.targets)
+                || fault.kind == FaultKind::LoseResponse,
             restored: servers.clone(),
             without_effect: idle,
             transient: fault.transient,
-            gradual: fault.lasts == FaultDuration::Once && fault.aim.is_none(),
+            gradual: fault.duration == FaultDuration::Once && fault.aim.is_none(),
             servers,
             ..InjectedFault::default()
         };
         let mut signalled = injected.servers.clone();
         signalled
-            .retain(|id| self.required_process_state(*id) < ProcessState::during_fault(fault.act));
+            .retain(|id| self.required_process_state(*id) < ProcessState::during_fault(fault.kind));
         let mut responsive = signalled.clone();
         responsive.retain(|id| self.required_process_state(*id) == ProcessState::Running);
         let connections = self.endpoints.open_pre_fault_connections(&responsive).await;
         self.record_disk_accesses(&injected.servers);
-        if fault.lasts != FaultDuration::Once {
-            lock(&self.active).begin(number, fault.act, &injected.servers);
+        if fault.duration != FaultDuration::Once {
+            lock(&self.active).begin(number, fault.kind, &injected.servers);
         }
         notify(InjectorEvent::Begins { what: &injected.what, transient: fault.transient });
         injected.at_us = self.clock.now_us();
         let application = self.application.filter(|_| injected.targets_application);
-        if let Some(signal) = injection_signal(fault.act) {
+        if let Some(signal) = injection_signal(fault.kind) {
             self.signal_all(&signalled, signal).await?;
             let at_us = if signal == Signal::Kill { injected.at_us } else { self.clock.now_us() };
             let exited = signalled.iter().filter(|_| ends_processes(fault));
@@ -360,14 +363,15 @@ impl<'a> FaultInjector<'a> {
                 application.begin_fault(number, signal, instance).await;
             }
         }
-        if let (true, Some(switch)) = (fault.whom.contains(&FaultTarget::Command), &mut self.switch)
+        if let (true, Some(switch)) =
+            (fault.targets.contains(&FaultTarget::Command), &mut self.switch)
         {
             let killed = switch.kill_command.take().is_some_and(|command| command.send(()).is_ok());
             injected.without_effect =
                 (!killed).then(|| "the switch command had already exited".into());
         }
-        match fault.act {
-            act if act.is_network_fault() => self.network.begin(number, act, &links),
+        match fault.kind {
+            kind if kind.is_network_fault() => self.network.begin(number, kind, &links),
             FaultKind::Clock { .. } => {
                 let readings = self.apply_skews_and_count_reads(&injected.servers)?;
                 self.clock_readings.insert(number, readings);
@@ -409,14 +413,14 @@ impl<'a> FaultInjector<'a> {
     ) -> Result<()> {
         self.record_disk_accesses(&injected.servers);
         lock(&self.active).end(number);
-        if matches!(fault.act, FaultKind::Cut(_) | FaultKind::Disk(_)) {
+        if matches!(fault.kind, FaultKind::Cut(_) | FaultKind::Disk(_)) {
             let now_us = self.clock.now_us();
             injected
                 .events
                 .extend(injected.affected.iter().map(|id| (*id, now_us, Event::Repaired)));
         }
         injected.restored.retain(|id| lock(&self.active).affecting(*id).next().is_none());
-        match fault.act {
+        match fault.kind {
             FaultKind::Kill | FaultKind::Stop | FaultKind::Unplug | FaultKind::Flip => {
                 self.start_servers_not_held_down(&injected.servers).await?
             }
@@ -489,16 +493,16 @@ impl<'a> FaultInjector<'a> {
             // Apply the network fault to the user's application only if the fault targets a whole
             // region. When individual servers are isolated, clients can still reach them.
             has_application = self.experiment.application.region.is_some()
-                && fault.whom.iter().any(|it| it.region().is_some());
+                && fault.targets.iter().any(|it| it.region().is_some());
         }
         let targets = servers.iter().copied().map(LinkEndpoint::Server);
         let targets = targets
-            .chain(self.targets_application(&fault.whom).then_some(LinkEndpoint::Application));
+            .chain(self.targets_application(&fault.targets).then_some(LinkEndpoint::Application));
         let peers = from
             .into_iter()
             .map(LinkEndpoint::Server)
             .chain(has_application.then_some(LinkEndpoint::Application));
-        network_faults::affected_links(fault.act, &targets.collect(), &peers.collect())
+        network_faults::affected_links(fault.kind, &targets.collect(), &peers.collect())
     }
 
     /// Returns how many skewed clock reads the servers have made so far.
@@ -567,12 +571,12 @@ impl<'a> FaultInjector<'a> {
 
     /// Simulates a power failure or a bit flip in the files of stopped servers.
     fn corrupt_files(&mut self, fault: &Fault, injected: &mut InjectedFault) -> Result<()> {
-        let partition = fault.whom.iter().find_map(FaultTarget::partition);
+        let partition = fault.targets.iter().find_map(FaultTarget::partition);
         let topic = partition.and_then(|it| it.topic.as_deref()).unwrap_or(self.targets.topic);
         let partition = format!("{topic}-{}", partition.map_or(0, |it| it.index));
         for server in &injected.servers {
             let disk = self.faulty_disk(*server)?;
-            let damaged = match fault.act {
+            let damaged = match fault.kind {
                 FaultKind::Flip => {
                     disk::flip_random_bit_in_log(&disk, &partition, &mut self.random)?
                 }
@@ -593,7 +597,7 @@ impl<'a> FaultInjector<'a> {
 }
 
 fn ends_processes(fault: &Fault) -> bool {
-    ProcessState::during_fault(fault.act) == ProcessState::Down
+    ProcessState::during_fault(fault.kind) == ProcessState::Down
 }
 
 /// Drops a held message if the fault has ended its sender or the application, and passes it on
@@ -602,7 +606,7 @@ fn pass_on_or_drop(held: HeldMessage, fault: &Fault, injected: &InjectedFault) {
     let is_from_target = fault.aim.as_ref().is_some_and(|it| it.side == Side::After)
         && injected.servers.contains(&ServerId::broker(held.route.broker));
     let is_dropped = ends_processes(fault) && (injected.targets_application || is_from_target);
-    if !is_dropped && fault.act != FaultKind::LoseResponse {
+    if !is_dropped && fault.kind != FaultKind::LoseResponse {
         held.interception.release();
     }
 }

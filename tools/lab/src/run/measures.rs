@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::cycle::{AcksAroundFault, PartitionAcks, PartitionStall, ThroughputLatencySeries};
+use super::results::{AcksAroundFault, PartitionAcks, PartitionStall, ThroughputLatencySeries};
 use crate::gap::{AckStall, PhaseStalls};
 use crate::load::Acknowledgement;
 
@@ -18,7 +18,7 @@ const MARGIN_MS: f64 = 20.0;
 
 /// Each partition's longest stall in the last measurement phase.
 pub(super) fn stalls_in_last_phase(gaps: &[PhaseStalls]) -> &[Option<AckStall>] {
-    gaps.last().map_or(&[], |it| &it.silences)
+    gaps.last().map_or(&[], |it| &it.longest_stalls)
 }
 
 pub(super) fn longest_stall(stalls: &[Option<AckStall>]) -> Option<AckStall> {

@@ -8,7 +8,7 @@
 //!                   measures ──> RepeatResult ──> RunDirectory ──> report
 //! ```
 //!
-//! Read `cycle` (the result of a repeat), then `workload`, `repeat`, `inject`, `measures`. All repeats
+//! Read `results` (the result of a repeat), then `workload`, `repeat`, `inject`, `measures`. All repeats
 //! with one system share a cluster. The next one gets a new cluster if a repeat does not pass, or if
 //! it runs an application, which chooses its own topics and groups.
 
@@ -20,7 +20,6 @@ mod built_in;
 mod conditions;
 mod confirm;
 mod cost;
-pub mod cycle;
 mod describe;
 mod elections;
 mod explanation;
@@ -39,6 +38,7 @@ mod repeat;
 mod repeat_result;
 mod replay;
 mod replicas;
+pub mod results;
 mod schedule;
 mod setup;
 mod standby;
@@ -59,9 +59,9 @@ use crate::experiment::{Experiment, Limits};
 use crate::system::{SystemUnderTest, unsupported_reason};
 use history::VerdictKind;
 
-use cycle::{ApplicationResult, RepeatResult};
 use folder::OutputFilePositions;
 use repeat::CheckedRepeat;
+use results::{ApplicationResult, RepeatResult};
 use topics::RunTopics;
 use workload::Repeat;
 
@@ -244,27 +244,28 @@ async fn run_all_repeats(
                                 limits,
                                 on_progress: &|_| {},
                             };
-                            let mut cycle = result_of_error(repeat, &error);
-                            cycle.infer_incomplete_metrics();
-                            on_progress(ProgressEvent::RepeatFinished(&cycle));
-                            results.cycles.push(cycle);
+                            let mut result = result_of_error(repeat, &error);
+                            result.infer_incomplete_metrics();
+                            on_progress(ProgressEvent::RepeatFinished(&result));
+                            results.cycles.push(result);
                             failed_to_start.insert(system.id());
                             continue;
                         }
                     }
                 }
-                let cycle = run_and_save_repeat(plan, system, *repeat, topics, on_progress).await?;
-                if has_application && cycle.faults.is_empty() {
+                let result =
+                    run_and_save_repeat(plan, system, *repeat, topics, on_progress).await?;
+                if has_application && result.faults.is_empty() {
                     // The application did not start, and would fail the other repeats in the same way.
-                    results.cycles.push(cycle);
+                    results.cycles.push(result);
                     return Ok(());
                 }
-                if cycle.verdict != VerdictKind::Pass || has_application {
+                if result.verdict != VerdictKind::Pass || has_application {
                     // Stop the cluster, so that its state cannot affect the next repeat.
                     system.tear_down().await?;
                     running.remove(&system.id());
                 }
-                results.cycles.push(cycle);
+                results.cycles.push(result);
             }
         }
         for system in &systems {
@@ -298,20 +299,20 @@ async fn run_and_save_repeat(
     let say =
         |what: &str| on_progress(ProgressEvent::Message { system: &id, repeat: number, what });
     let repeat = Repeat { system, experiment: &plan.experiment, number, limits, on_progress: &say };
-    let (mut cycle, history) = match repeat::run(repeat, topics, &plan.folder).await {
+    let (mut result, history) = match repeat::run(repeat, topics, &plan.folder).await {
         Ok(CheckedRepeat { result, history, events }) => {
             plan.folder.save_events(&result, &events)?;
             (result, Some(history))
         }
         Err(error) => (result_of_error(repeat, &error), None),
     };
-    cycle.ended_ms = util::clock::now_ms();
-    cycle.build = build;
-    cycle.infer_incomplete_metrics();
-    plan.folder.save_result(&cycle, history.as_ref())?;
-    if cycle.verdict != VerdictKind::Pass {
+    result.ended_ms = util::clock::now_ms();
+    result.build = build;
+    result.infer_incomplete_metrics();
+    plan.folder.save_result(&result, history.as_ref())?;
+    if result.verdict != VerdictKind::Pass {
         plan.folder.save_server_logs(number, system.as_ref(), &log_positions)?;
     }
-    on_progress(ProgressEvent::RepeatFinished(&cycle));
-    Ok(cycle)
+    on_progress(ProgressEvent::RepeatFinished(&result));
+    Ok(result)
 }

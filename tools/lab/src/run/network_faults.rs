@@ -41,14 +41,14 @@ impl LinkEndpoint {
     }
 }
 
-/// Returns the one-way links between `targets` and `peers` that the network fault `act` affects. A
+/// Returns the one-way links between `targets` and `peers` that the network fault `kind` affects. A
 /// network partition leaves the links between two targets intact.
 pub(super) fn affected_links(
-    act: FaultKind,
+    kind: FaultKind,
     targets: &BTreeSet<LinkEndpoint>,
     peers: &BTreeSet<LinkEndpoint>,
 ) -> Vec<Link> {
-    let (is_cut, way) = match act {
+    let (is_cut, way) = match kind {
         FaultKind::Cut(way) => (true, way),
         _ => (false, BlockedDirection::Both),
     };
@@ -80,8 +80,8 @@ impl<'a> NetworkFaults<'a> {
         Self { servers, application: proxy.map(Proxy::network), active: BTreeMap::new() }
     }
 
-    pub(super) fn begin(&mut self, number: usize, act: FaultKind, links: &[Link]) {
-        let faults = link_faults(act);
+    pub(super) fn begin(&mut self, number: usize, kind: FaultKind, links: &[Link]) {
+        let faults = link_faults(kind);
         let bytes_before = self.affected_bytes(links, faults);
         self.active
             .insert(number, ActiveNetworkFault { links: links.to_vec(), faults, bytes_before });
@@ -140,9 +140,9 @@ fn combine_link_faults(one: LinkFaults, other: LinkFaults) -> LinkFaults {
     }
 }
 
-fn link_faults(act: FaultKind) -> LinkFaults {
+fn link_faults(kind: FaultKind) -> LinkFaults {
     let fair = LinkFaults::default();
-    match act {
+    match kind {
         FaultKind::Cut(_) => LinkFaults { cut: true, ..fair },
         FaultKind::Delay { delay_ms, jitter_ms } => LinkFaults {
             delay: Duration::from_millis(delay_ms.into()),

@@ -39,7 +39,7 @@ pub(super) type ClusterOperationResult = (String, Option<String>);
 /// Runs a rolling restart, a broker replacement or a mode switch to completion.
 pub(super) async fn run_cluster_operation(
     system: &dyn SystemUnderTest,
-    act: FaultKind,
+    kind: FaultKind,
     servers: &[ServerId],
     endpoints: &ServerProber,
     active: &Mutex<ActiveFaults>,
@@ -52,7 +52,7 @@ pub(super) async fn run_cluster_operation(
         }
     };
     let mut unconfirmed = None;
-    match act {
+    match kind {
         FaultKind::Switch => {
             let mode = system.switch_mode(SWITCH_TIMEOUT).await?;
             return Ok((format!("the cluster is in {mode} mode"), None));

@@ -4,7 +4,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::cycle::{CheckerSelfTest, RecordPosition};
+use super::results::{CheckerSelfTest, RecordPosition};
 use history::{
     ClientAction, FinalReadCoverage, History, InternedPartitionId, MissingRecord, OperationOutcome,
     SentRecord, Value, Verdict, check,

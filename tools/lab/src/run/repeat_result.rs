@@ -10,10 +10,6 @@ use history::VerdictKind;
 use recorder::PartitionId;
 
 use super::conditions::TestConditions;
-use super::cycle::{
-    CheckerSelfTest, ClusterEvent, ClusterResourceUsage, FaultSummary, IncompleteMetrics,
-    LongestStalls, RepeatResult, ViolationCounts,
-};
 use super::elections::QuorumElectionStats;
 use super::explanation::CriticalPath;
 use super::inject::InjectedFault;
@@ -21,6 +17,10 @@ use super::latency::{self, Latencies};
 use super::measures;
 use super::metadata_watcher::{BrokerFault, ReportedMetadata};
 use super::replay::{CLIENT_LANE, PlaybackInputs};
+use super::results::{
+    CheckerSelfTest, ClusterEvent, ClusterResourceUsage, FaultSummary, IncompleteMetrics,
+    LongestStalls, RepeatResult, ViolationCounts,
+};
 use super::setup::ReportedClusterSetup;
 use super::workload::{ClusterObservations, Repeat};
 use crate::experiment::MeasuredOperation;

@@ -104,7 +104,7 @@ impl<'a> Schedule<'a> {
                     if let Some(aim) = self.faults[fault].aim.clone() =>
                 {
                     let application = self.application.context("no application is running")?;
-                    if self.faults[fault].whom.contains(&FaultTarget::Application) {
+                    if self.faults[fault].targets.contains(&FaultTarget::Application) {
                         application.send_burst().await;
                     }
                     let mut interception = application.proxy().intercept(aim);

@@ -89,11 +89,11 @@ impl ModeSwitchTracker {
     }
 
     /// The controller that a fault target refers to, if any.
-    pub(super) fn resolve_controller(&self, whom: &FaultTarget) -> Option<ServerId> {
+    pub(super) fn resolve_controller(&self, target: &FaultTarget) -> Option<ServerId> {
         let copying = self.reached.iter().rev().find(|(step, _)| step == "copying");
         // Until the new controller is elected, fall back to any controller but the old one.
         let other = self.logs.iter().map(|log| log.server).find(|server| *server != self.old);
-        match whom {
+        match target {
             FaultTarget::OldController => Some(self.old),
             FaultTarget::NewController => copying.map(|(_, server)| *server).or(other),
             _ => None,

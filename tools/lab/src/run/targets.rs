@@ -42,13 +42,13 @@ impl TargetResolver<'_> {
     /// a switch between ZooKeeper mode and raft mode.
     pub(super) async fn resolve_all(
         &self,
-        whom: &[FaultTarget],
+        targets: &[FaultTarget],
         random: &mut StdRng,
     ) -> Result<BTreeSet<ServerId>> {
         let mut servers = BTreeSet::new();
-        for whom in whom.iter().filter(|whom| !whom.requires_mode_switch()) {
-            let found = self.resolve_with_retry(whom, random).await;
-            servers.extend(found.with_context(|| format!("cannot find {whom}"))?);
+        for target in targets.iter().filter(|it| !it.requires_mode_switch()) {
+            let found = self.resolve_with_retry(target, random).await;
+            servers.extend(found.with_context(|| format!("cannot find {target}"))?);
         }
         Ok(servers)
     }
@@ -57,27 +57,27 @@ impl TargetResolver<'_> {
     /// until others take over the role, such as a new leader.
     async fn resolve_with_retry(
         &self,
-        whom: &FaultTarget,
+        target: &FaultTarget,
         random: &mut StdRng,
     ) -> Result<Vec<ServerId>> {
         let deadline = Instant::now() + FIND_TIMEOUT;
         loop {
-            let found = self.resolve(whom, random).await;
+            let found = self.resolve(target, random).await;
             let running = self.running_servers()?;
             let runs = found.as_ref().is_ok_and(|it| it.iter().any(|id| running.contains(id)));
-            if runs || whom.is_independent_of_elections() || Instant::now() >= deadline {
+            if runs || target.is_independent_of_elections() || Instant::now() >= deadline {
                 return found;
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    async fn resolve(&self, whom: &FaultTarget, random: &mut StdRng) -> Result<Vec<ServerId>> {
+    async fn resolve(&self, target: &FaultTarget, random: &mut StdRng) -> Result<Vec<ServerId>> {
         let of_role = |role| -> Result<Vec<ServerId>> {
             let servers = self.system.servers_with_pids()?.into_iter().map(|(id, _)| id);
             Ok(servers.filter(|id| id.role == role).collect())
         };
-        let (one_of, except) = match whom {
+        let (one_of, except) = match target {
             FaultTarget::All => {
                 return Ok(self
                     .system
@@ -92,7 +92,7 @@ impl TargetResolver<'_> {
             FaultTarget::Broker(id) => return Ok(vec![ServerId::broker(*id)]),
             FaultTarget::Controller(id) | FaultTarget::ZooKeeper(id) => {
                 let role =
-                    if whom.requires_zookeeper() { Role::ZooKeeper } else { Role::Controller };
+                    if target.requires_zookeeper() { Role::ZooKeeper } else { Role::Controller };
                 let all = of_role(role)?;
                 let found = all.iter().find(|it| it.id == *id);
                 return Ok(vec![

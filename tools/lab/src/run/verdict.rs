@@ -3,9 +3,9 @@
 use history::{Verdict, VerdictKind};
 use util::words::plain_count_with_noun;
 
-use super::cycle::{Anomaly, CheckerSelfTest, ConsumerGroupStats, LongestStalls};
 use super::inject::InjectedFault;
 use super::latency::Latencies;
+use super::results::{Anomaly, CheckerSelfTest, ConsumerGroupStats, LongestStalls};
 use crate::experiment::{DeliveryGuarantee, Limits};
 
 pub(super) struct VerdictInputs<'a> {

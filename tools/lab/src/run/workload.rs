@@ -7,11 +7,11 @@ use anyhow::Result;
 use critical_path::ServerRecording;
 use health::Mode;
 
-use super::cycle::{ClusterResourceUsage, IncompleteMetrics, RepeatResult};
 use super::elections::QuorumElectionStats;
 use super::folder::SavedHistory;
 use super::inject::{InjectedFault, InjectorEvent};
 use super::metadata_watcher::ReportedMetadata;
+use super::results::{ClusterResourceUsage, IncompleteMetrics, RepeatResult};
 use super::setup::ReportedClusterSetup;
 use super::supervisor::ApplicationSupervisor;
 use crate::experiment::{Experiment, Limits};

@@ -228,8 +228,8 @@ fn check_healthy(status: &Status) -> Result<(), String> {
 }
 
 /// The signal to send to the target process to inject this kind of fault, if any.
-pub(crate) fn injection_signal(act: FaultKind) -> Option<Signal> {
-    match act {
+pub(crate) fn injection_signal(kind: FaultKind) -> Option<Signal> {
+    match kind {
         FaultKind::Kill | FaultKind::Unplug | FaultKind::Flip => Some(Signal::Kill),
         FaultKind::Stop => Some(Signal::Stop),
         FaultKind::Pause => Some(Signal::Pause),

@@ -43,8 +43,8 @@ fn unsupported_action_reason(
     experiment: &Experiment,
     fault: &Fault,
 ) -> Option<&'static str> {
-    let act = fault.act;
-    let signal = injection_signal(act).or((act == FaultKind::Restart).then_some(Signal::Stop));
+    let kind = fault.kind;
+    let signal = injection_signal(kind).or((kind == FaultKind::Restart).then_some(Signal::Stop));
     let lacks = |it| signal == Some(it) && has.missing_signals.contains(&it);
     let reasons = [
         (
@@ -52,7 +52,7 @@ fn unsupported_action_reason(
             "this system does not support network fault injection",
         ),
         (
-            act.is_disk_fault() && !has.disk_faults,
+            kind.is_disk_fault() && !has.disk_faults,
             "this system does not support disk fault injection",
         ),
         (lacks(Signal::Stop), "the cluster description has no `stop` command"),
@@ -62,19 +62,19 @@ fn unsupported_action_reason(
             "`during` requires a mode switch; add a fault with switch = \"mode\"",
         ),
         (
-            matches!(act, FaultKind::Replace | FaultKind::Switch) && system.mode().is_none(),
+            matches!(kind, FaultKind::Replace | FaultKind::Switch) && system.mode().is_none(),
             "broker replacement and mode switching are only supported for Janus clusters",
         ),
         (
-            act == FaultKind::Replace && experiment.needs_proxies(),
+            kind == FaultKind::Replace && experiment.needs_proxies(),
             "broker replacement cannot be combined with network faults; use separate experiments",
         ),
         (
-            matches!(act, FaultKind::Cut(_)) && fault.whom.contains(&FaultTarget::All),
+            matches!(kind, FaultKind::Cut(_)) && fault.targets.contains(&FaultTarget::All),
             "cut = \"all\" leaves no server on the other side; name one side of the partition",
         ),
         (
-            matches!(act, FaultKind::Clock { .. }) && system.external_description().is_some(),
+            matches!(kind, FaultKind::Clock { .. }) && system.external_description().is_some(),
             "this system does not support clock skew",
         ),
         (
@@ -98,7 +98,7 @@ fn missing_target_reason(
     target: &FaultTarget,
 ) -> Option<&'static str> {
     let load = &experiment.load;
-    let adds_brokers = experiment.faults.iter().any(|it| it.act == FaultKind::Replace);
+    let adds_brokers = experiment.faults.iter().any(|it| it.kind == FaultKind::Replace);
     let is_replicated = load.replication_factor.map_or(has.brokers.len() > 1, |it| it > 1);
     let has_application = experiment.application.is_used();
     Some(match target {

@@ -72,7 +72,7 @@ impl Run {
             ),
             (experiment.cluster.idle_partitions > 0, "cluster.idle_partitions; remove it"),
             (
-                experiment.faults.iter().any(|it| it.act == FaultKind::Replace),
+                experiment.faults.iter().any(|it| it.kind == FaultKind::Replace),
                 "`replace`; the proxy has a fixed set of brokers",
             ),
             (

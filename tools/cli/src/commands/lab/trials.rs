@@ -15,7 +15,7 @@ use futures::{StreamExt, stream};
 use history::VerdictKind;
 use lab::experiment::{Instances, Trial, TrialOptions, choose_trials};
 use lab::report::{Caveat, Report};
-use lab::run::cycle::ApplicationResult;
+use lab::run::results::ApplicationResult;
 use lab::run::{HostInfo, ProgressEvent, RunPlan, STEADY};
 use tokio::sync::{Semaphore, watch};
 use util::UsageError;

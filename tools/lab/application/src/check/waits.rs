@@ -59,14 +59,14 @@ impl Waits {
             created_us(it).abs_diff(it.first.batch.sent_us) <= TIMESTAMP_AGE_MAX_US
         });
         let (stale, mut latencies) = (waits_on_former_leader(history, topic), Vec::new());
-        let silences = silences(history, topic, writes);
+        let due_times = overdue_writes(history, topic, writes);
         let waits = self.writes.entry(topic.to_owned()).or_default();
         for (index, write) in writes.iter().enumerate() {
             let (batch, to_us) = (write.first.batch, write.last.entry.at_us);
             let earliest_us =
                 if follows_clock { history.started_us(write.first.process) } else { batch.sent_us };
             let from_us = created_us(write).clamp(earliest_us, batch.sent_us);
-            let from_us = silences.get(&index).map_or(from_us, |it| from_us.min(*it));
+            let from_us = due_times.get(&index).map_or(from_us, |it| from_us.min(*it));
             if write.acknowledged.is_some() || batch.acks == 0 {
                 waits.push(RecordWait { partition: batch.partition.1, from_us, to_us });
             }
@@ -134,7 +134,7 @@ impl Waits {
 /// The proxy sees no attempt while a client cannot connect. So if a producer that was writing steadily
 /// falls silent during the faults, its next write has waited since it was due. Returns those times, by
 /// the index of the write.
-fn silences(
+fn overdue_writes(
     history: &IndexedHistory<'_>,
     topic: &str,
     writes: &[IntendedWrite<'_, '_>],

@@ -12,7 +12,7 @@ use crate::report::page::{
     Cell, Row, definition_list, lead_paragraph, legend_entry, report_header, row_cells, section,
     table,
 };
-use crate::run::cycle::ApplicationResult;
+use crate::run::results::ApplicationResult;
 
 fn repeats(report: &Report) -> impl Iterator<Item = (&RepeatSummary, &ApplicationResult)> {
     report.runs.iter().filter_map(|it| Some((it, it.application.as_ref()?)))

@@ -12,7 +12,7 @@ use crate::report::page::{
     table,
 };
 use crate::report::{comparison, differences, figures};
-use crate::run::cycle::{ConsumerGroupStats, ResourceUsage, ThroughputLatencySeries};
+use crate::run::results::{ConsumerGroupStats, ResourceUsage, ThroughputLatencySeries};
 
 /// The minimum number of records that must be scheduled in a time window for the throughput over
 /// that window to be meaningful.

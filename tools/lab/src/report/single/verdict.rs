@@ -13,7 +13,7 @@ use crate::report::page::{
     Cell, Row, definition_list, lead_paragraph, legend_entry, note, report_header, row_cells,
     section, table, verdict_icon,
 };
-use crate::run::cycle::{ClusterEvent, IncompleteMetrics, RecordPosition};
+use crate::run::results::{ClusterEvent, IncompleteMetrics, RecordPosition};
 
 /// The maximum number of lost records listed; the rest are in `report.json`.
 const RECORDS_SHOWN: usize = 100;

@@ -82,9 +82,16 @@ pub struct Series {
     pub zookeeper_medians: Vec<Option<f64>>,
 }
 
+struct MetricLabels {
+    name: &'static str,
+    title: &'static str,
+    unit: &'static str,
+    explanation: &'static str,
+}
+
 impl Metric {
-    fn name_title_unit_and_explanation(self) -> [&'static str; 4] {
-        match self {
+    fn labels(self) -> MetricLabels {
+        let [name, title, unit, explanation] = match self {
             Self::Outage => ["outage", "Outage", "ms", "the gap that the fault caused"],
             Self::WriteGap => {
                 ["write_gap", "Write gap", "ms", "the longest wait for an acknowledgement"]
@@ -120,18 +127,19 @@ impl Metric {
                 "of a controller or a ZooKeeper leader",
             ],
             Self::Cpu => ["cpu", "CPU time", "s", "all servers, including ZooKeeper"],
-        }
+        };
+        MetricLabels { name, title, unit, explanation }
     }
 
     /// The metric's name in experiment files.
     pub fn name(self) -> &'static str {
-        self.name_title_unit_and_explanation()[0]
+        self.labels().name
     }
 
     /// A value with its unit, or `unknown`.
     pub fn format_value(self, value: Option<f64>) -> String {
         let Some(value) = value else { return "unknown".into() };
-        match self.name_title_unit_and_explanation()[2] {
+        match self.labels().unit {
             "ms" => format_duration(value),
             "MB" => format_megabytes(value),
             "s" => format!("{}{NO_BREAK}s", format_number(value, 1)),
@@ -193,7 +201,7 @@ impl Plot {
                 samples: values,
             });
         }
-        Self { metric, unit: metric.name_title_unit_and_explanation()[2], series }
+        Self { metric, unit: metric.labels().unit, series }
     }
 }
 

@@ -4,7 +4,7 @@ use history::VerdictKind;
 use maud::{Markup, html};
 use util::words::{count_with_noun, list, plain_count_with_noun};
 
-use super::{Plot, Series, SweepPoint, SweepReport};
+use super::{MetricLabels, Plot, Series, SweepPoint, SweepReport};
 use crate::report::page::{
     Cell, PageFrame, Row, caveats_section, copyable_command, definition_list, figure,
     lead_paragraph, legend_entry, report_header, row_cells, section, table,
@@ -75,7 +75,7 @@ impl SweepReport {
     }
 
     fn render_metric(&self, plot: &Plot) -> Markup {
-        let [name, title, ..] = plot.metric.name_title_unit_and_explanation();
+        let MetricLabels { name, title, .. } = plot.metric.labels();
         let head = plot.series.iter().map(|it| Cell::number(legend_entry(&it.id, &it.name)));
         let row = |(index, point): (usize, &SweepPoint)| -> Row {
             let cell = |series: &Series| {

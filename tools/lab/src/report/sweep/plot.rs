@@ -55,7 +55,7 @@ impl Plot {
         let scale = if self.y_scale_and_ticks().0.log { ", log scale" } else { "" };
         format!(
             "{}; medians, with a pale mark for each repeat{scale}",
-            self.metric.name_title_unit_and_explanation()[3]
+            self.metric.labels().explanation
         )
     }
 }
@@ -65,7 +65,7 @@ impl SweepReport {
     pub(super) fn render_chart(&self, of: &Plot) -> Markup {
         let label = format!(
             "{} against {}. The table has the values.",
-            of.metric.name_title_unit_and_explanation()[1],
+            of.metric.labels().title,
             self.setting
         );
         plot_frame(HEIGHT, self.draw_plot(of), &label, "8px 8px 46px 64px", None)
@@ -73,11 +73,7 @@ impl SweepReport {
 
     /// The plot as an SVG document.
     pub(in crate::report) fn svg(&self, of: &Plot) -> String {
-        let title = format!(
-            "{}: {}",
-            of.metric.name_title_unit_and_explanation()[1],
-            text::escape(&self.about)
-        );
+        let title = format!("{}: {}", of.metric.labels().title, text::escape(&self.about));
         let top = 64.0 + 18.0 * of.series.len() as f64;
         let height = top + HEIGHT + 56.0;
         let document = html! {

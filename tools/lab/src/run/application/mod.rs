@@ -18,10 +18,10 @@ use tokio::task::JoinSet;
 use util::locks::lock;
 
 use self::clients::{InputProducer, watch_leaders};
-use super::cycle::RepeatResult;
 use super::folder::SavedHistory;
 use super::inject::InjectorEvent;
 use super::operations::wait_until_healthy;
+use super::results::RepeatResult;
 use super::supervisor::{self, ApplicationSupervisor};
 use super::workload::{ClusterObservations, Repeat, Subject, Workload};
 use crate::client::{TopicSpec, ensure_topics};
@@ -138,7 +138,7 @@ impl<'a> ApplicationWorkload<'a> {
             .filter_map(|it| Some((it.id, self.repeat.system.endpoint(*it)?)))
             .collect();
         let instances = application.instance_count()
-            + faults.iter().filter(|it| it.act == FaultKind::Join).count();
+            + faults.iter().filter(|it| it.kind == FaultKind::Join).count();
         let proxy =
             Proxy::start(&addresses, instances, application.port, self.recording.clone()).await;
         let proxy = proxy.with_context(|| {

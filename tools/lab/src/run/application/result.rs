@@ -11,8 +11,10 @@ use super::stalls::ApplicationStalls;
 use crate::gap::FaultProgress;
 use crate::load::Acknowledgement;
 use crate::run::conditions::TestConditions;
-use crate::run::cycle::{Anomaly, ApplicationResult, LongestStalls, RepeatResult, ViolationCounts};
 use crate::run::repeat_result::{self, ClientMeasurements};
+use crate::run::results::{
+    Anomaly, ApplicationResult, LongestStalls, RepeatResult, ViolationCounts,
+};
 use crate::run::workload::{ClusterObservations, Repeat};
 
 /// The maximum number of clients that get a lane in the replay.

@@ -605,34 +605,34 @@ mod tests {
 
     #[test]
     fn an_outage_includes_partitions_whose_leader_has_already_moved() {
-        let mut watch = ClusterModel::default();
+        let mut model = ClusterModel::default();
         for (now_ms, news) in [(0, layout(1)), (1000, layout(2)), (1200, Observation::Gone(1))] {
-            watch.apply(now_ms, news);
+            model.apply(now_ms, news);
         }
-        watch.apply(1400, layout(2));
-        assert_eq!(watch.outages[&1].summary(), "Its partition has a new leader.");
+        model.apply(1400, layout(2));
+        assert_eq!(model.outages[&1].summary(), "Its partition has a new leader.");
     }
 
     #[test]
     fn an_outage_includes_its_partitions_however_late_the_next_poll_is() {
         // Metadata responses list a broker for a few seconds after it was fenced.
         for pause_ms in [200, 10_300, 60_000] {
-            let mut watch = ClusterModel::default();
-            watch.apply(0, layout(1));
-            watch.apply(1000, layout(2));
-            watch.apply(1000 + pause_ms, layout_without_broker_1());
-            assert_eq!(watch.outages[&1].summary(), "Its partition has a new leader.");
+            let mut model = ClusterModel::default();
+            model.apply(0, layout(1));
+            model.apply(1000, layout(2));
+            model.apply(1000 + pause_ms, layout_without_broker_1());
+            assert_eq!(model.outages[&1].summary(), "Its partition has a new leader.");
         }
     }
 
     #[test]
     fn an_outage_omits_partitions_that_moved_long_before() {
-        let mut watch = ClusterModel::default();
+        let mut model = ClusterModel::default();
         for (now_ms, leader) in [(0, 1), (1000, 2), (20_000, 2)] {
-            watch.apply(now_ms, layout(leader));
+            model.apply(now_ms, layout(leader));
         }
-        watch.apply(20_200, layout_without_broker_1());
-        assert_eq!(watch.outages[&1].summary(), "It was not the leader of any partition.");
+        model.apply(20_200, layout_without_broker_1());
+        assert_eq!(model.outages[&1].summary(), "It was not the leader of any partition.");
     }
 
     /// The events of a controller whose uptime equals the console's time.
@@ -654,32 +654,32 @@ mod tests {
 
     #[test]
     fn a_failover_counts_from_the_last_heartbeat_as_the_event_list_does() {
-        let mut watch = ClusterModel::default();
-        let strip = |watch: &ClusterModel| {
-            let steps = watch.last_failover(20_000).0.into_iter().filter(|it| !it.waits);
+        let mut model = ClusterModel::default();
+        let strip = |model: &ClusterModel| {
+            let steps = model.last_failover(20_000).0.into_iter().filter(|it| !it.waits);
             Vec::from_iter(steps.map(|it| format!("{} {}", it.after_ms, it.text))).join(", ")
         };
-        watch.apply(0, layout(1));
-        watch.apply(4200, layout_without_broker_1());
-        assert_eq!(strip(&watch), "0 Broker 1 lost, 0 New leaders for 1 partition");
+        model.apply(0, layout(1));
+        model.apply(4200, layout_without_broker_1());
+        assert_eq!(strip(&model), "0 Broker 1 lost, 0 New leaders for 1 partition");
 
         let cause = BrokerFailure::SessionExpired { silent_ms: 3000 };
         let failed = recorder::Event::BrokerFailed { broker: 1, cause, silent_ms: None };
         let fence = recorder::Event::BrokerFenced { broker: 1 };
-        watch.apply(4400, recorded(4400, vec![(4000, failed), (4005, fence)]));
+        model.apply(4400, recorded(4400, vec![(4000, failed), (4005, fence)]));
         let found = incident(Some(1), 1000, &[(Detect, 3000.0), (Publish, 20.0)]);
-        watch.apply(4700, Observation::Incidents(vec![found]));
-        watch.apply(7100, Observation::Reached(1));
-        watch.apply(7600, layout(2));
+        model.apply(4700, Observation::Incidents(vec![found]));
+        model.apply(7100, Observation::Reached(1));
+        model.apply(7600, layout(2));
         let back = recorder::Event::BrokerUnfenced { broker: 1 };
-        watch.apply(7900, recorded(7900, vec![(7400, back)]));
+        model.apply(7900, recorded(7900, vec![(7400, back)]));
         let expected = "0 Last heartbeat of broker 1, 3005 Broker 1 lost, \
                         3020 New leaders for 1 partition, 6400 Broker 1 is back";
-        assert_eq!((strip(&watch).as_str(), watch.last_failover(8000).1), (expected, Some(1)));
-        assert_eq!(watch.events.iter().next().unwrap().text, "Broker 1 is back after 6.4 s");
+        assert_eq!((strip(&model).as_str(), model.last_failover(8000).1), (expected, Some(1)));
+        assert_eq!(model.events.iter().next().unwrap().text, "Broker 1 is back after 6.4 s");
 
         let controller = incident(None, 9000, &[(Detect, 1200.0), (Elect, 2.0)]);
-        watch.apply(11_000, Observation::Incidents(vec![controller]));
-        assert_eq!(strip(&watch), "0 It failed, 1200 Detect ended, 1202 Elect ended");
+        model.apply(11_000, Observation::Incidents(vec![controller]));
+        assert_eq!(strip(&model), "0 It failed, 1200 Detect ended, 1202 Elect ended");
     }
 }
