@@ -346,7 +346,10 @@ impl Log {
             false => first.base_offset,
         };
         match due {
-            true => self.roll(base_offset, now_ms),
+            // The broker's periodic check covers only the active segment.
+            true => {
+                self.check_active_file_not_replaced().and_then(|()| self.roll(base_offset, now_ms))
+            }
             false => Ok(()),
         }
     }
