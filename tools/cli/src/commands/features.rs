@@ -178,8 +178,11 @@ async fn finalize(
     dry_run: bool,
 ) -> Result<()> {
     let after = Features { finalized: TABLE.highest_levels(LATEST), ..Features::default() };
-    let update =
+    let mut update =
         UpdateFeatures { validate_only: dry_run, ..UpdateFeatures::upgrade_all_to_highest(LATEST) };
+    // An older controller reports only the first update that it rejects. Its highest level explains
+    // more than a feature that it does not know.
+    update.updates.sort_by_key(|it| it.feature != JANUS_VERSION);
     match controllers {
         Some(controllers) => {
             let mut client = controllers.connect_to_active().await?;
