@@ -345,11 +345,12 @@ impl Log {
             true => self.log_end_offset,
             false => first.base_offset,
         };
+        // The broker's periodic check skips resting logs, and covers only the active segment.
+        if due || self.is_fully_flushed() {
+            self.check_active_file_not_replaced()?;
+        }
         match due {
-            // The broker's periodic check covers only the active segment.
-            true => {
-                self.check_active_file_not_replaced().and_then(|()| self.roll(base_offset, now_ms))
-            }
+            true => self.roll(base_offset, now_ms),
             false => Ok(()),
         }
     }

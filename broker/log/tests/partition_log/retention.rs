@@ -163,12 +163,17 @@ fn segment_ms_rolls_a_segment() {
 }
 
 #[test]
-fn an_append_does_not_roll_past_a_segment_that_was_deleted_by_hand() {
-    let mut fixture = Fixture::new(LogConfig { segment_ms: 5000, ..LogConfig::KAFKA }, 0);
-    fixture.log.append_as_leader(batch(1, 0), 0, 0).expect("append");
-    fs::remove_file(fixture.directory.join("00000000000000000000.log")).expect("remove");
-    let error = fixture.log.append_as_leader(batch(1, 5001), 0, 0).expect_err("it must notice");
-    assert!(error.to_string().contains("deleted or replaced"), "{error}");
+fn an_append_that_rolls_or_ends_a_rest_notices_a_segment_that_was_deleted_by_hand() {
+    for (rests, timestamp) in [(false, 5001), (true, 1)] {
+        let mut fixture = Fixture::new(LogConfig { segment_ms: 5000, ..LogConfig::KAFKA }, 0);
+        fixture.log.append_as_leader(batch(1, 0), 0, 0).expect("append");
+        if rests {
+            fixture.full_flush();
+        }
+        fs::remove_file(fixture.directory.join("00000000000000000000.log")).expect("remove");
+        let error = fixture.log.append_as_leader(batch(1, timestamp), 0, 0).expect_err("deleted");
+        assert!(error.to_string().contains("deleted or replaced"), "{error}");
+    }
 }
 
 #[test]
