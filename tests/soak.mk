@@ -15,7 +15,8 @@ export JANUS_LEVEL_1_BIN_DIR ?= $(HOME)/.cache/janus/release-$(LEVEL_1)
 # New seeds, full sizes and repetition: hours.
 soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
 	@$(STAGES) soak-seeds soak-lifetime soak-model switch-kills soak-tests stress differential stream-processors adoption \
-	    adoption-kraft mirror mirror-scenarios deployment-scenarios lab-scenarios store-scenarios dashboards kubernetes
+	    adoption-kraft tiered mirror mirror-scenarios deployment-scenarios lab-scenarios store-scenarios dashboards \
+	    kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-simulation

@@ -14,7 +14,9 @@ NEXTEST_SOAK = JANUS_SOAK=1 $(NEXTEST) --profile soak
 FILTER ?= all()
 # Without root, tests that mount file systems or create networks are reported as skipped.
 PERMITTED = $(if $(filter 0,$(shell id -u)),all(),not test(/::machines::|as_root_/))
-SELECTED = ($(FILTER)) & ($(PERMITTED))
+# Only `make tiered` runs the tests that need an S3 server.
+ON_S3 = test(/(^|::)on_s3::/)
+SELECTED = ($(FILTER)) & ($(PERMITTED)) & not $(ON_S3)
 PYTHON_HARNESS = PYTHONPATH=$(CURDIR)/tests/harness/python
 
 SIMULATION = $(TESTING)/simulation
@@ -71,6 +73,10 @@ all-tests: build-test-programs build-tests tools-test
 e2e: build-test-programs build-demo tools-test ## Run the end-to-end tests; FILTER='test(kills::)' selects some
 	$(BUILD_DEV) --bin janus-broker --bin janus-controller --bin simulation --test end_to_end
 	$(NEXTEST) --test end_to_end -E '$(SELECTED)'
+
+# .config/nextest.toml starts a SeaweedFS for each test.
+tiered: build-test-programs build-tests tools-clients tools-s3 ## Test the object store, tiers and backups on an S3 server
+	TOOLS_HOME=$(TOOLS_HOME) $(NEXTEST) --tests --run-ignored all -E '($(FILTER)) & ($(PERMITTED)) & $(ON_S3)'
 
 # A cluster and its standby through long sequences of operations: docs/internals/lifetime.md.
 LIFETIME ?= $(HOME)/.cache/janus/lifetime

@@ -45,6 +45,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "janus-controller",
         "config controller-core grpc metadata metadata-raft metadata-zookeeper startup telemetry",
     ),
+    ("bucket", "config"),
     ("partition-log", "records"),
     ("replica-state", "metadata"),
     ("share-state", "config coordinator-state kafka"),
@@ -94,7 +95,8 @@ const DEPENDENCIES: &[(&str, &str)] = &[
 ];
 
 /// Third-party crates that only one workspace crate may use.
-const OWNED: [(&str, &str); 3] = [
+const OWNED: [(&str, &str); 4] = [
+    ("object_store", "bucket"),
     ("openraft", "metadata-raft"),
     ("rocksdb", "metadata-raft"),
     ("zookeeper-client", "metadata-zookeeper"),

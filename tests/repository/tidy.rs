@@ -7,9 +7,10 @@ use tests::manual::root;
 use crate::sources::{assert_no_violations, cargo, code_lines, contains_word, files, sources};
 
 /// The source files that may call `rename`, each with its reason.
-const RENAMES: [(&str, &str); 7] = [
+const RENAMES: [(&str, &str); 8] = [
     ("common/util/src/atomic_file.rs", "replaces files for all other crates"),
     ("broker/log/src/disk.rs", "the files of logs have their own rules for removal"),
+    ("broker/bucket/src/directory/writing.rs", "renames under a lock, and syncs outside it"),
     ("broker/src/control/checkpoint.rs", "keeps the checkpoint from before a recovery"),
     ("common/config/src/kraft_directory.rs", "keeps the metadata log of an adopted cluster"),
     ("controller/src/stores.rs", "keeps the log of a previous quorum"),
@@ -90,8 +91,14 @@ fn records_are_removed_only_with_a_reason() {
     ];
     let found = sources("broker/").filter_map(|(path, text)| {
         // `broker/src/control/` is exempt because it writes only its own files, never partition
-        // logs.
-        let exempt = ["broker/log/src/disk.rs", "broker/src/control/", "/tests", "/examples/"];
+        // logs. So does the bucket.
+        let exempt = [
+            "broker/log/src/disk.rs",
+            "broker/src/control/",
+            "broker/bucket/src/directory/writing.rs",
+            "/tests",
+            "/examples/",
+        ];
         if exempt.iter().any(|it| path.contains(it)) {
             return None;
         }

@@ -45,6 +45,10 @@ tools-clients: tools-nextest
 tools-test: tools-clients ## Install all that the end-to-end tests need
 	@deploy/setup/packages $(TEST_PACKAGES)
 
+tools-s3:
+	@deploy/setup/packages curl openssl python3-venv
+	@TOOLS_HOME=$(TOOLS_HOME) tests/setup/seaweedfs --install
+
 tools-applications: tools-clients
 	@deploy/setup/packages default-jdk-headless
 	@command -v npm >/dev/null || deploy/setup/packages nodejs npm

@@ -2,12 +2,31 @@
 //!
 //! A key is relative to the bucket's prefix, and consists of segments separated by `/`. No call is
 //! retried here. A write that fails may still take effect, even after its caller has stopped.
+//!
+//! A segment consists of printable ASCII characters other than space, `+` and `\`, and does not
+//! begin with a dot. No key may also be the directory of another key.
+//!
+//! [`open()`] chooses `directory` or `s3` by the settings. [`check()`] tries every call on a store
+//! before it is trusted, and `contract` is the test that every implementation must pass.
+
+mod check;
+#[cfg(feature = "contract")]
+pub mod contract;
+mod directory;
+mod key;
+mod open;
+mod s3;
+mod settings;
 
 use std::fmt::Debug;
 use std::ops::Range;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+
+pub use crate::check::{CheckError, check};
+pub use crate::open::open;
+pub use crate::settings::OpenError;
 
 /// The most keys that one call of [`Bucket::list`] returns.
 pub const PAGE_KEYS: usize = 1000;
@@ -85,4 +104,47 @@ pub enum Failure {
     Denied,
     /// Anything else. A later call may succeed.
     Unavailable,
+}
+
+/// A failed call, before its operation and location are known.
+#[derive(Debug)]
+struct Cause {
+    failure: Failure,
+    reason: String,
+}
+
+impl Cause {
+    fn new(failure: Failure, reason: impl Into<String>) -> Self {
+        Self { failure, reason: reason.into() }
+    }
+
+    fn unavailable(reason: impl Into<String>) -> Self {
+        Self::new(Failure::Unavailable, reason)
+    }
+
+    fn not_found() -> Self {
+        Self::new(Failure::NotFound, "the object does not exist")
+    }
+
+    fn conflict() -> Self {
+        Self::new(Failure::Conflict, "another writer has created, changed or deleted the object")
+    }
+
+    fn too_large(size_bytes: u64, max_bytes: u64) -> Self {
+        let reason = format!("the object has {size_bytes} bytes, and the limit is {max_bytes}");
+        Self::new(Failure::TooLarge, reason)
+    }
+
+    fn timed_out(timeout: std::time::Duration) -> Self {
+        Self::unavailable(format!(
+            "the store did not finish within {} ms; check it, or raise \
+             janus.remote.request.timeout.ms",
+            timeout.as_millis()
+        ))
+    }
+
+    fn at(self, operation: &'static str, url: &str, key: &str) -> BucketError {
+        let Self { failure, reason } = self;
+        BucketError { failure, operation, location: format!("{url}/{key}"), reason }
+    }
 }

@@ -4,6 +4,7 @@
 
 mod absent;
 mod authorization;
+mod bucket;
 mod controller;
 mod group;
 mod janus;
@@ -30,6 +31,7 @@ pub const SERVER: &[(&str, &[Key])] = &[
     ("Groups", group::KEYS),
     ("Share groups", share::KEYS),
     ("Janus", janus::KEYS),
+    ("Object store", bucket::KEYS),
     ("Transactions", transaction::KEYS),
     ("Security", security::KEYS),
     ("Authorization", authorization::KEYS),
