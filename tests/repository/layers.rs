@@ -70,7 +70,8 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     ),
     (
         "backup",
-        "admin-client config connection grpc kafka metadata mirror partition-log records startup",
+        "admin-client bucket config connection grpc kafka metadata mirror partition-log records \
+         startup",
     ),
     ("mirror", "admin-client config kafka metadata mirror-protocol records telemetry"),
     ("container", "admin-client config kafka"),

@@ -1,5 +1,7 @@
 //! Backs up a local cluster while it runs, and restores it after all its data is lost.
 
+mod on_s3;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;

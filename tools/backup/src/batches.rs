@@ -111,7 +111,7 @@ impl<'a> Batches<'a> {
                     self.next_offset = self.next_offset.max(base_offset);
                     self.ready.push_back(Item::Segment(base_offset));
                 }
-                Some(Step::Piece(part, Piece { object, last_batch })) => {
+                Some(Step::Piece(part, Piece { object, last_batch, .. })) => {
                     match unless_corrupt(self.store.find(part, object))? {
                         Some(objects) => {
                             let reader = BatchReader::new(objects.open(object)?);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use jiff::Timestamp;
@@ -12,6 +12,7 @@ use util::locks;
 use uuid::Uuid;
 
 use crate::error::{Error, Result};
+use crate::location::Location;
 use crate::manifest::{LogCopy, Manifest};
 use crate::objects::{Object, Objects};
 use crate::pace::Pace;
@@ -19,7 +20,7 @@ use crate::part::{Part, read_logs, read_metadata};
 
 /// The parts of a backup. A part is named by its index.
 pub(crate) struct Store {
-    pub(crate) directory: PathBuf,
+    pub(crate) location: Location,
     pub(crate) parts: Vec<Part>,
     /// Each file that was read, and why it is corrupt.
     checked: Mutex<BTreeMap<PathBuf, Option<String>>>,
@@ -48,9 +49,9 @@ pub(crate) struct Runs {
 }
 
 impl Store {
-    pub(crate) fn open(directory: &Path) -> Result<Self> {
-        let parts = Part::all_in(directory)?;
-        Ok(Self { directory: directory.into(), parts, checked: Mutex::default() })
+    pub(crate) fn open(location: &Location) -> Result<Self> {
+        let parts = Part::all_in(location)?;
+        Ok(Self { location: location.clone(), parts, checked: Mutex::default() })
     }
 
     /// Reads the object's file in one part, unless it was read before.
@@ -73,7 +74,8 @@ impl Store {
     pub(crate) fn find(&self, home: usize, object: &Object) -> Result<&Objects> {
         self.check(home, object).or_else(|error| {
             let mut others = (0..self.parts.len()).filter(|it| self.parts[*it].objects.has(object));
-            others.find_map(|it| self.check(it, object).ok()).ok_or(error)
+            let found = others.find_map(|it| self.check(it, object).ok());
+            found.ok_or_else(|| self.location.check_reachable().err().unwrap_or(error))
         })
     }
 
@@ -177,9 +179,9 @@ pub struct ListedRun {
 }
 
 /// The runs of each part, oldest first. Reads none of their logs.
-pub fn list_runs(directory: &Path) -> Result<Vec<ListedRun>> {
+pub fn list_runs(location: &Location) -> Result<Vec<ListedRun>> {
     let (mut listed, now_ms) = (Vec::new(), util::clock::now_ms());
-    for part in Part::all_in(directory)? {
+    for part in Part::all_in(location)? {
         let mut stored = BTreeSet::new();
         for started in part.runs()? {
             let mut run = ListedRun {
@@ -197,14 +199,16 @@ pub fn list_runs(directory: &Path) -> Result<Vec<ListedRun>> {
                     run.log_bytes = logs.iter().map(LogCopy::bytes).fold(0, sum);
                     (run.replicas, run.is_reduced) = (logs.len(), manifest.is_reduced);
                 }
-                Err(error @ Error::Io { .. }) => return Err(error),
+                Err(error @ (Error::Io { .. } | Error::Bucket(_))) => return Err(error),
                 Err(error) => run.error = Some(error.to_string()),
             }
             listed.push(run);
         }
     }
     match listed.is_empty() {
-        true => Err(Error::NotFound { path: directory.into(), what: "finished backup".into() }),
+        true => {
+            Err(Error::NotFound { path: location.path.clone(), what: "finished backup".into() })
+        }
         false => Ok(listed),
     }
 }

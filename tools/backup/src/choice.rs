@@ -146,6 +146,7 @@ impl<'a> Selection<'a> {
             let kind = ProblemKind::Old;
             selection.problems.push(Problem { partition: None, kind, loses_data: true, detail });
         }
+        set.store.location.check_reachable()?;
         Ok(selection)
     }
 

@@ -93,6 +93,7 @@ impl LogCopier {
         let rest = BufReader::with_capacity(BUFFER_BYTES, file.take(segment.bytes - position));
         let (mut incoming, mut last) =
             (self.objects.begin()?, pieces.last().map(|it| it.last_batch));
+        let mut last_timestamp = None;
         for batch in BatchReader::new(rest) {
             let (header, bytes) =
                 batch.map_err(|error| unfit(segment, format!("at byte {position}: {error}")))?;
@@ -104,13 +105,19 @@ impl LogCopier {
                     format!("the batch at byte {position} is out of order"),
                 ));
             }
+            if let Some(last_batch) = last.filter(|_| incoming.is_full_before(bytes.len())) {
+                let object = self.objects.finish(incoming)?;
+                pieces.push(Piece { object, last_batch, last_timestamp });
+                incoming = self.objects.begin()?;
+            }
             incoming.write(&bytes)?;
             position += bytes.len() as u64;
             last = Some(BatchIdentity::of(&header));
+            last_timestamp = self.objects.is_remote().then_some(header.max_timestamp);
         }
         let last_batch = last.filter(|_| position == segment.bytes);
         let last_batch = last_batch.ok_or_else(|| unfit(segment, "it has been truncated"))?;
-        pieces.push(Piece { object: self.objects.finish(incoming)?, last_batch });
+        pieces.push(Piece { object: self.objects.finish(incoming)?, last_batch, last_timestamp });
         Ok(pieces.clone())
     }
 }

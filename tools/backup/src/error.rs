@@ -21,6 +21,9 @@ pub enum Error {
     Usage(String),
     #[error(transparent)]
     Directory(#[from] DirectoryError),
+    /// The object store is unreachable or unfit, or rejects the credentials.
+    #[error("{0}")]
+    Bucket(String),
     #[error("another backup is writing to {}; wait for it to end", path.display())]
     Busy { path: PathBuf },
     #[error("the broker at {address} gives no backup: {reason}; check it with `janus status`")]

@@ -5,8 +5,6 @@
 //! as old as its commit.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::os::unix::fs::FileExt;
 
 use config::{Settings, TopicSettings, setting};
 use metadata::{ClusterImage, ConfigResource, TopicPartition};
@@ -105,12 +103,13 @@ impl Expiring {
 
 /// Reads only the header of the piece's last batch, in its own part or in any other.
 fn last_timestamp(set: &BackupSet, choice: &Choice<'_>, piece: &Piece) -> Option<i64> {
+    if piece.last_timestamp.is_some() {
+        return piece.last_timestamp;
+    }
     let position = piece.object.bytes.checked_sub(piece.last_batch.bytes)?;
     let parts = &set.store.parts;
     [&parts[choice.copy.run.part]].into_iter().chain(parts).find_map(|part| {
-        let mut header = [0; HEADER_BYTES];
-        let file = File::open(part.objects.path(&piece.object)).ok()?;
-        file.read_exact_at(&mut header, position).ok()?;
+        let header: [u8; HEADER_BYTES] = part.objects.peek(&piece.object, position)?;
         let header = BatchHeader::parse(&header).ok()?;
         (BatchIdentity::of(&header) == piece.last_batch).then_some(header.max_timestamp)
     })

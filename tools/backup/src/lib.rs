@@ -8,6 +8,7 @@
 //! ```
 //!
 //! A run adds objects and then its manifest, so an interrupted run leaves the earlier ones whole.
+//! A `location` may also be in S3, with the same names: see `remote` and `lease`.
 //!
 //! Read `manifest`, `objects` and `part`; then `run` and `prune` for a backup; and `catalog`, `set`,
 //! `choice` and `batches` for what `restore` and `topic` write.
@@ -18,6 +19,8 @@ mod choice;
 mod copy;
 mod error;
 mod expiration;
+mod lease;
+mod location;
 mod manifest;
 mod objects;
 mod offsets;
@@ -25,6 +28,7 @@ mod pace;
 mod part;
 mod placement;
 mod prune;
+mod remote;
 mod replica;
 mod restore;
 mod run;
@@ -39,6 +43,7 @@ pub use catalog::{ListedRun, list_runs};
 pub use choice::{Problem, ProblemKind, Selection, Summary};
 pub use error::Error;
 pub use expiration::Expiring;
+pub use location::Location;
 pub use restore::{RestorePlan, RestoredServer};
 pub use run::{BackupOptions, BackupReport, back_up};
 pub use set::BackupSet;

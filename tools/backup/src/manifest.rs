@@ -84,6 +84,9 @@ pub(crate) struct Piece {
     pub(crate) object: Object,
     /// If a later run finds this batch at the same position, the piece is unchanged.
     pub(crate) last_batch: BatchIdentity,
+    /// The largest timestamp of that batch. Only in S3, where it saves a restore a request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_timestamp: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

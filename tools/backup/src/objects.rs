@@ -2,20 +2,27 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::fs::{DirBuilder, File};
+use std::io::{self, BufRead, BufReader, BufWriter, Cursor, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use util::atomic_file::PendingFile;
 
 use crate::error::{Error, Result};
+use crate::location::{Location, list};
 use crate::pace::Pace;
+use crate::remote::Remote;
 
 pub(crate) const BUFFER_BYTES: usize = 256 << 10;
 const INCOMING: &str = "incoming";
+/// S3 cannot rename, so an object waits in memory until its name is known. Logs are cut to this size.
+pub(crate) const REMOTE_PIECE_BYTES: u64 = 32 << 20;
+/// Limits what cannot be cut: a file of settings, the metadata, or a single batch.
+const REMOTE_OBJECT_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
@@ -57,27 +64,38 @@ pub(crate) struct Object {
 
 /// Reads the objects of a part.
 #[derive(Clone, Debug)]
-pub(crate) struct Objects(pub(crate) PathBuf);
+pub(crate) struct Objects(pub(crate) Location);
 
 impl Objects {
     pub(crate) fn path(&self, object: &Object) -> PathBuf {
         let name = object.sha256.to_string();
-        self.0.join(&name[..2]).join(name)
+        self.0.path.join(&name[..2]).join(name)
     }
 
     /// Whether the file exists and has the object's size.
     pub(crate) fn has(&self, object: &Object) -> bool {
-        self.path(object).metadata().is_ok_and(|it| it.len() == object.bytes)
+        match &self.0.remote {
+            Some(remote) => remote.size(&self.path(object)) == Some(object.bytes),
+            None => self.path(object).metadata().is_ok_and(|it| it.len() == object.bytes),
+        }
     }
 
     /// The reader fails at its end unless the contents were the object's.
     pub(crate) fn open(&self, object: &Object) -> Result<BufReader<CheckingReader>> {
         let path = self.path(object);
-        let file = File::open(&path).map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => Error::corrupt(&path, "it is missing"),
-            _ => Error::reading(&path)(error),
-        })?;
-        let found = file.metadata().map_err(Error::reading(&path))?.len();
+        let (found, file): (u64, Box<dyn Read + Send + Sync>) = match &self.0.remote {
+            Some(remote) => {
+                let bytes = remote.read(&path, object.bytes)?;
+                (bytes.len() as u64, Box::new(Cursor::new(bytes)))
+            }
+            None => {
+                let file = File::open(&path).map_err(|error| match error.kind() {
+                    io::ErrorKind::NotFound => Error::corrupt(&path, "it is missing"),
+                    _ => Error::reading(&path)(error),
+                })?;
+                (file.metadata().map_err(Error::reading(&path))?.len(), Box::new(file))
+            }
+        };
         if found != object.bytes {
             let reason = format!("it has {found} bytes, not {}", object.bytes);
             return Err(Error::corrupt(&path, reason));
@@ -92,6 +110,16 @@ impl Objects {
         Ok(bytes)
     }
 
+    /// Reads some bytes without checking them. `None` if they cannot be read.
+    pub(crate) fn peek<const N: usize>(&self, object: &Object, position: u64) -> Option<[u8; N]> {
+        let (path, mut bytes) = (self.path(object), [0; N]);
+        let Some(remote) = &self.0.remote else {
+            return File::open(path).ok()?.read_exact_at(&mut bytes, position).ok().map(|()| bytes);
+        };
+        let range = position..position.checked_add(N as u64).filter(|_| self.has(object))?;
+        remote.read_range(&path, range).ok()?.first_chunk().copied()
+    }
+
     pub(crate) fn verify(&self, object: &Object, pace: &mut Pace) -> Result<()> {
         let (mut reader, path) = (self.open(object)?, self.path(object));
         while let length @ 1.. = reader.fill_buf().map_err(Error::reading(&path))?.len() {
@@ -103,11 +131,11 @@ impl Objects {
 
     /// Deletes every file that `kept` does not name.
     pub(crate) fn retain(&self, kept: &BTreeSet<Checksum>) -> Result<()> {
-        for directory in list(&self.0)?.iter().filter(|it| it.is_dir()) {
-            for path in list(directory)? {
+        for directory in self.0.directories()? {
+            for path in directory.entries()? {
                 let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
                 if Checksum::try_from(name).is_ok_and(|it| !kept.contains(&it)) {
-                    fs::remove_file(&path).map_err(Error::io("delete", &path))?;
+                    self.0.delete(&path)?;
                 }
             }
         }
@@ -115,9 +143,8 @@ impl Objects {
     }
 }
 
-#[derive(Debug)]
 pub(crate) struct CheckingReader {
-    file: Hashing<File>,
+    file: Hashing<Box<dyn Read + Send + Sync>>,
     expected: Object,
 }
 
@@ -144,8 +171,14 @@ pub(crate) struct ObjectWriter {
 
 impl ObjectWriter {
     pub(crate) fn new(objects: Objects, trusted: BTreeSet<Object>, pace: Pace) -> Result<Self> {
-        create_private_directory(&objects.0)?;
+        if objects.0.remote.is_none() {
+            create_private_directory(&objects.0.path)?;
+        }
         Ok(Self { objects, trusted, pace, bytes_added: 0 })
+    }
+
+    pub(crate) fn is_remote(&self) -> bool {
+        self.objects.0.remote.is_some()
     }
 
     pub(crate) fn has(&self, object: &Object) -> bool {
@@ -192,10 +225,16 @@ impl ObjectWriter {
 
     /// Starts an object. Only one may be unfinished at a time.
     pub(crate) fn begin(&self) -> Result<IncomingObject> {
-        let path = self.objects.0.join(INCOMING);
-        let file = PendingFile::create(path.clone(), 0o600).map_err(Error::io("create", &path))?;
-        let file = Hashing::new(BufWriter::with_capacity(BUFFER_BYTES, file));
-        Ok(IncomingObject { file, path, pace: self.pace })
+        let path = self.objects.0.path.join(INCOMING);
+        let contents = match &self.objects.0.remote {
+            Some(remote) => Contents::Memory(remote.clone(), Vec::new()),
+            None => {
+                let file = PendingFile::create(path.clone(), 0o600);
+                let file = file.map_err(Error::io("create", &path))?;
+                Contents::File(BufWriter::with_capacity(BUFFER_BYTES, file))
+            }
+        };
+        Ok(IncomingObject { file: Hashing::new(contents), path, pace: self.pace })
     }
 
     pub(crate) fn finish(&mut self, incoming: IncomingObject) -> Result<Object> {
@@ -203,9 +242,14 @@ impl ObjectWriter {
         self.pace = incoming.pace;
         if !self.has(&object) {
             let path = self.objects.path(&object);
-            create_private_directory(path.parent().expect("an object is in a directory"))?;
-            let file = incoming.file.inner.into_inner().map_err(|it| it.into_error());
-            file.and_then(|it| it.commit(&path)).map_err(Error::io("write", &temporary))?;
+            match incoming.file.inner {
+                Contents::Memory(remote, bytes) => remote.add(&path, bytes.into())?,
+                Contents::File(file) => {
+                    create_private_directory(path.parent().expect("an object is in a directory"))?;
+                    let file = file.into_inner().map_err(|it| it.into_error());
+                    file.and_then(|it| it.commit(&path)).map_err(Error::io("write", &temporary))?;
+                }
+            }
             self.trusted.insert(object);
             self.bytes_added += object.bytes;
         }
@@ -215,16 +259,37 @@ impl ObjectWriter {
 
 #[derive(Debug)]
 pub(crate) struct IncomingObject {
-    file: Hashing<BufWriter<PendingFile>>,
+    file: Hashing<Contents>,
     path: PathBuf,
     pace: Pace,
 }
 
+#[derive(Debug)]
+enum Contents {
+    File(BufWriter<PendingFile>),
+    Memory(Arc<Remote>, Vec<u8>),
+}
+
 impl IncomingObject {
+    /// Whether a piece of a log should end before a batch of this size.
+    pub(crate) fn is_full_before(&self, batch_bytes: usize) -> bool {
+        matches!(&self.file.inner, Contents::Memory(_, bytes) if !bytes.is_empty())
+            && self.file.bytes + batch_bytes as u64 > REMOTE_PIECE_BYTES
+    }
+
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<()> {
         self.file.count(bytes);
         self.pace.wait(bytes.len());
-        self.file.inner.write_all(bytes).map_err(Error::io("write", &self.path))
+        match &mut self.file.inner {
+            Contents::File(file) => file.write_all(bytes).map_err(Error::io("write", &self.path)),
+            Contents::Memory(..) if self.file.bytes > REMOTE_OBJECT_BYTES_MAX => Err(Error::Usage(
+                "a backup in S3 takes no file above 1 GiB; leave it out of --include".into(),
+            )),
+            Contents::Memory(_, buffer) => {
+                buffer.extend_from_slice(bytes);
+                Ok(())
+            }
+        }
     }
 }
 
@@ -249,14 +314,6 @@ impl<T> Hashing<T> {
     fn object(&self) -> Object {
         Object { sha256: Checksum(self.hasher.clone().finalize().into()), bytes: self.bytes }
     }
-}
-
-/// The entries of a directory, in order.
-pub(crate) fn list(directory: &Path) -> Result<Vec<PathBuf>> {
-    let entries = fs::read_dir(directory).and_then(|it| it.map(|it| Ok(it?.path())).collect());
-    let mut paths: Vec<PathBuf> = entries.map_err(Error::io("list", directory))?;
-    paths.sort();
-    Ok(paths)
 }
 
 /// Calls `visit` with everything below a server's directory.

@@ -113,7 +113,7 @@ pub(crate) fn read_all(
         while let Some(item) = batches.next()? {
             if let Item::Batch(header, batch) = item {
                 offsets.replay(&header, &batch).map_err(|error| {
-                    Error::corrupt(&selection.set.store.directory, format!("{id}: {error}"))
+                    Error::corrupt(&selection.set.store.location.path, format!("{id}: {error}"))
                 })?;
             }
         }

@@ -3,7 +3,8 @@
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::Read;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
@@ -12,8 +13,11 @@ use metadata::{ClusterImage, codec};
 use util::atomic_file;
 
 use crate::error::{Error, Result};
+use crate::lease::Lease;
+use crate::location::Location;
 use crate::manifest::{LogCopy, Manifest};
-use crate::objects::{Object, Objects, create_private_directory, list};
+use crate::objects::{Object, Objects, create_private_directory, sync};
+use crate::remote::Remote;
 
 const MANIFEST_NAME: &str = "%Y%m%dT%H%M%S%.3fZ.manifest";
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
@@ -22,20 +26,33 @@ const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 pub(crate) struct Part {
     pub(crate) path: PathBuf,
     pub(crate) objects: Objects,
+    location: Location,
 }
 
 impl Part {
-    pub(crate) fn at(path: PathBuf) -> Self {
-        Self { objects: Objects(path.join("objects")), path }
+    pub(crate) fn at(location: Location) -> Self {
+        Self { path: location.path.clone(), objects: Objects(location.join("objects")), location }
     }
 
-    pub(crate) fn all_in(directory: &Path) -> Result<Vec<Self>> {
-        let parts = list(directory)?.into_iter().filter(|it| it.is_dir()).map(Self::at);
+    pub(crate) fn all_in(directory: &Location) -> Result<Vec<Self>> {
+        if let Some(remote) = &directory.remote {
+            remote.load(&directory.path)?;
+        }
+        let parts = directory.directories()?.into_iter().map(Self::at);
         let is_part = |name: String| {
             let (role, id) = name.split_once('-').unwrap_or_default();
             ["broker", "controller"].contains(&role) && id.parse::<i32>().is_ok()
         };
         Ok(parts.filter(|it| is_part(it.name())).collect())
+    }
+
+    /// All parts next to this one, and itself.
+    pub(crate) fn with_siblings(&self) -> Result<Vec<Self>> {
+        self.location.parent().map_or(Ok(Vec::new()), |it| Self::all_in(&it))
+    }
+
+    pub(crate) fn check_reachable(&self) -> Result<()> {
+        self.location.check_reachable()
     }
 
     pub(crate) fn name(&self) -> String {
@@ -57,13 +74,19 @@ impl Part {
         }
     }
 
+    /// Like [`Self::create_and_lock`], in S3. Lists the part once no other run can change it.
+    pub(crate) fn lease(&self, remote: &Arc<Remote>) -> Result<Lease> {
+        let lease = Lease::acquire(remote, &self.path)?;
+        remote.load(&self.path).map(|()| lease)
+    }
+
     /// When each finished run started, oldest first.
     pub(crate) fn runs(&self) -> Result<Vec<Timestamp>> {
         let started = |path: PathBuf| {
             let time = DateTime::strptime(MANIFEST_NAME, path.file_name()?.to_str()?).ok()?;
             TimeZone::UTC.to_timestamp(time).ok().filter(|it| self.manifest_path(*it) == path)
         };
-        Ok(list(&self.path)?.into_iter().filter_map(started).collect())
+        Ok(self.location.entries()?.into_iter().filter_map(started).collect())
     }
 
     pub(crate) fn newest_run(&self, before: Option<Timestamp>) -> Result<Option<Timestamp>> {
@@ -76,6 +99,9 @@ impl Part {
 
     pub(crate) fn manifest(&self, run: Timestamp) -> Result<Manifest> {
         let (path, mut bytes) = (self.manifest_path(run), Vec::new());
+        if let Some(remote) = &self.location.remote {
+            return Manifest::decode(&remote.read(&path, MANIFEST_BYTES_MAX)?, &path);
+        }
         File::open(&path)
             .and_then(|it| it.take(MANIFEST_BYTES_MAX).read_to_end(&mut bytes))
             .map_err(Error::reading(&path))?;
@@ -84,12 +110,19 @@ impl Part {
 
     pub(crate) fn write_manifest(&self, manifest: &Manifest) -> Result<()> {
         let path = self.manifest_path(manifest.started());
+        if let Some(remote) = &self.location.remote {
+            return remote.write(&path, manifest.encode().into());
+        }
         atomic_file::write_private(&path, &manifest.encode()).map_err(Error::io("write", &path))
     }
 
     pub(crate) fn delete_manifest(&self, run: Timestamp) -> Result<()> {
-        let path = self.manifest_path(run);
-        fs::remove_file(&path).map_err(Error::io("delete", &path))
+        self.location.delete(&self.manifest_path(run))
+    }
+
+    /// Makes the deletion of manifests durable.
+    pub(crate) fn sync(&self) -> Result<()> {
+        if self.location.remote.is_some() { Ok(()) } else { sync(&self.path) }
     }
 
     /// The manifest of a run, and its list of logs.

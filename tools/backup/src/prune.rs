@@ -13,7 +13,7 @@ use metadata::{ClusterImage, TopicPartition};
 
 use crate::error::{Error, Result};
 use crate::manifest::{LogCopy, Manifest, saved_partitions};
-use crate::objects::{ObjectWriter, sync};
+use crate::objects::ObjectWriter;
 use crate::part::Part;
 
 /// Keeps the last `keep` runs. `image` is the current metadata. Returns the partitions whose copies
@@ -62,7 +62,7 @@ pub(crate) fn prune(
             reduce(part, manifest, &last, objects)?;
         }
     }
-    sync(&part.path)?;
+    part.sync()?;
     delete_unused_objects(part)?;
     Ok(Vec::from_iter(BTreeSet::from_iter(staying)))
 }
@@ -80,7 +80,7 @@ fn reduce(
 
 /// When another part last copied each partition. A part that cannot be read counts for nothing.
 fn copies_in_other_parts(own: &Part, image: &ClusterImage) -> BTreeMap<PartitionId, Timestamp> {
-    let parts = own.path.parent().and_then(|it| Part::all_in(it).ok()).unwrap_or_default();
+    let parts = own.with_siblings().unwrap_or_default();
     let mut newest = BTreeMap::new();
     for part in parts.iter().filter(|it| it.name() != own.name()) {
         let Some(run) = part.newest_run(None).ok().flatten() else { continue };

@@ -19,7 +19,8 @@ use uuid::Uuid;
 use crate::choice::{Need, Selection};
 use crate::error::{Error, Result};
 use crate::expiration::Expiring;
-use crate::objects::{list, sync, visit_contents};
+use crate::location::list;
+use crate::objects::{sync, visit_contents};
 use crate::placement::{Placement, place_logs};
 use crate::replica::{RestoredLog, failed, restore_log};
 use crate::set::BackupSet;
@@ -81,6 +82,7 @@ impl<'a> RestorePlan<'a> {
         let selection = Selection::new(set, need, progress)?;
         let placement = place(&selection).transpose()?;
         let expiring = Expiring::of_cluster(&selection, broker.as_ref(), now_ms())?;
+        set.store.location.check_reachable()?;
         Ok(Self { selection, expiring, controller, broker: broker.zip(placement), all })
     }
 

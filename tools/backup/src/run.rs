@@ -1,9 +1,10 @@
 //! One run of `janus backup` on one machine.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use config::directory::{self, ClusterId, DirectoryError};
@@ -19,11 +20,14 @@ use util::clock::now_ms;
 use crate::copy::{CopyError, LogCopier};
 use crate::error::{Error, Result, name_some};
 use crate::expiration::retention_defaults;
+use crate::lease::Lease;
+use crate::location::Location;
 use crate::manifest::{LogCopy, Manifest, SavedBroker, VERSION, saved_partitions};
 use crate::objects::ObjectWriter;
 use crate::pace::Pace;
 use crate::part::Part;
 use crate::prune::{delete_unused_objects, prune};
+use crate::remote::Remote;
 use crate::settings::{self, ServerFile, Servers};
 use crate::source::LocalBroker;
 
@@ -37,8 +41,8 @@ const RECHECK_BYTES_MIN: u64 = 256 << 20;
 #[derive(Clone, Debug)]
 pub struct BackupOptions {
     pub servers: Servers,
-    /// The directory with the parts of all machines.
-    pub directory: PathBuf,
+    /// Where the parts of all machines are.
+    pub location: Location,
     /// Further files and directories to save.
     pub included: Vec<PathBuf>,
     /// How many runs stay in the part.
@@ -47,7 +51,7 @@ pub struct BackupOptions {
     pub timeout: Duration,
     /// The most bytes per second to copy or to read again.
     pub rate: Option<u64>,
-    /// Whether a missing `directory` is created.
+    /// Whether a missing directory is created.
     pub creates_directory: bool,
 }
 
@@ -73,28 +77,63 @@ pub async fn back_up(
     progress: &(dyn Fn(usize, usize) + Sync),
 ) -> Result<BackupReport> {
     let (name, own) = options.servers.part()?;
-    let (cluster_id, part) = (cluster_id(&own)?, Part::at(options.directory.join(name)));
+    let (cluster_id, part) = (cluster_id(&own)?, Part::at(options.location.join(name)));
     let mut report = BackupReport { part: part.path.clone(), ..Default::default() };
-    if !options.directory.try_exists().map_err(Error::io("read", &options.directory))? {
+    let warnings = &mut report.warnings;
+    let _lock: Box<dyn Send> = match &options.location.remote {
+        Some(remote) => Box::new(lease_in_bucket(options, remote, (&part, &own), warnings)?),
+        None => Box::new(lock_in_directory(options, &part, warnings)?),
+    };
+    // No later run can use what a failed one has copied, and the disk may be full.
+    let report = add_run(options, &part, (cluster_id, &own), report, progress).await;
+    report.inspect_err(|_| drop(delete_unused_objects(&part)))
+}
+
+fn lock_in_directory(
+    options: &BackupOptions,
+    part: &Part,
+    warnings: &mut Vec<String>,
+) -> Result<File> {
+    let directory = &options.location.path;
+    if !directory.try_exists().map_err(Error::io("read", directory))? {
         if !options.creates_directory {
-            return Err(Error::NoDestination { path: options.directory.clone() });
+            return Err(Error::NoDestination { path: directory.clone() });
         }
-        report.warnings.push(format!(
+        warnings.push(format!(
             "created {}; if its storage is not mounted, the backup is on this machine's own disk; \
              --no-create rejects a missing directory",
-            options.directory.display()
+            directory.display()
         ));
     }
-    let _lock = part.create_and_lock()?;
+    let lock = part.create_and_lock()?;
     if part.path.metadata().map_err(Error::io("read", &part.path))?.mode() & 0o077 != 0 {
-        report.warnings.push(format!(
+        warnings.push(format!(
             "the storage ignores file modes, so other users may read the keys in {}",
             part.path.display()
         ));
     }
-    // No later run can use what a failed one has copied, and the disk may be full.
-    let report = add_run(options, &part, (cluster_id, &own), report, progress).await;
-    report.inspect_err(|_| drop(delete_unused_objects(&part)))
+    Ok(lock)
+}
+
+fn lease_in_bucket(
+    options: &BackupOptions,
+    remote: &Arc<Remote>,
+    (part, own): (&Part, &Settings),
+    warnings: &mut Vec<String>,
+) -> Result<Lease> {
+    if options.location.shares_bucket_with(own) {
+        warnings.push(
+            "the bucket has the name of the one in janus.remote.url, so the brokers may be able to \
+             read the saved keys and delete the backup; use another bucket, with other credentials"
+                .into(),
+        );
+    }
+    remote.check_store()?;
+    let lease = part.lease(remote)?;
+    if lease.was_abandoned {
+        warnings.push("this run has waited for the lease of an earlier one".into());
+    }
+    Ok(lease)
 }
 
 async fn add_run(
@@ -217,6 +256,7 @@ pub(crate) fn open_copier(
     if let Some(last) = last {
         let share = new.started_ms.saturating_sub(last.started_ms) as f64 / RECHECK_PERIOD_MS;
         let (rechecked, errors) = objects.recheck(last.rechecked, share, RECHECK_BYTES_MIN);
+        part.check_reachable()?;
         new.rechecked = rechecked;
         warnings.extend(errors.iter().map(|it| format!("{it}; this run does not rely on it")));
     }

@@ -5,7 +5,6 @@
 //! restores the same metadata, whichever logs it then reads.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
 use config::directory::ClusterId;
@@ -25,6 +24,7 @@ use uuid::Uuid;
 
 use crate::catalog::{Outline, Run, Runs, Store};
 use crate::error::{Error, Result};
+use crate::location::Location;
 use crate::manifest::LogCopy;
 use crate::objects::Checksum;
 
@@ -64,10 +64,14 @@ pub(crate) struct Copy<'a> {
 type Outlined = (Run, Option<Outline>);
 
 impl BackupSet {
-    /// Takes the runs in `directory` that started before `before`. With `topic`, takes only those
+    /// Takes the runs at `location` that started before `before`. With `topic`, takes only those
     /// that saw the last topic of that name.
-    pub fn open(directory: &Path, before: Option<Timestamp>, topic: Option<&str>) -> Result<Self> {
-        let store = Store::open(directory)?;
+    pub fn open(
+        location: &Location,
+        before: Option<Timestamp>,
+        topic: Option<&str>,
+    ) -> Result<Self> {
+        let store = Store::open(location)?;
         let Runs { readable, corrupt } = store.runs(before)?;
         let mut warnings = Vec::new();
         for (index, part) in store.parts.iter().enumerate() {
@@ -79,7 +83,8 @@ impl BackupSet {
         let mut runs: Vec<Outlined> = outlined.collect::<Result<_>>()?;
         let is_empty = runs.is_empty();
         let not_found = || {
-            let (path, since) = (directory.into(), before.map(|it| format!(" from before {it}")));
+            let (path, since) =
+                (location.path.clone(), before.map(|it| format!(" from before {it}")));
             let since = since.unwrap_or_default();
             match store.corrupt_files().into_iter().next() {
                 None => match topic.filter(|_| !is_empty || before.is_some()) {

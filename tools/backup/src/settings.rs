@@ -14,8 +14,9 @@ use util::text;
 
 use crate::catalog::Store;
 use crate::error::{Error, Result};
+use crate::location::{Location, list};
 use crate::manifest::SavedFile;
-use crate::objects::{BUFFER_BYTES, ObjectWriter, Objects, create_private_directory, list};
+use crate::objects::{BUFFER_BYTES, ObjectWriter, Objects, create_private_directory};
 use crate::part::Part;
 
 /// Where a deployment installs its files.
@@ -177,16 +178,16 @@ fn is_plain(path: &Path) -> bool {
 /// Writes the files of one part below the new directory `out`, each at its former absolute path.
 /// Returns where they are, and a warning if the newest run was corrupt.
 pub fn extract_files(
-    directory: &Path,
+    location: &Location,
     name: &str,
     before: Option<Timestamp>,
     out: &Path,
 ) -> Result<(Vec<PathBuf>, Option<String>)> {
-    let store = Store::open(directory)?;
+    let store = Store::open(location)?;
     let not_found = || {
         let names = util::words::list(store.parts.iter().map(Part::name));
         let what = format!("finished backup of {} (its parts: {names})", text::escape(name));
-        Error::NotFound { path: directory.into(), what }
+        Error::NotFound { path: location.path.clone(), what }
     };
     let home = store.parts.iter().position(|it| it.name() == name).ok_or_else(not_found)?;
     let part = &store.parts[home];
@@ -204,6 +205,7 @@ pub fn extract_files(
         Ok(files) => (files, None),
         Err(error @ Error::Corrupt { .. }) => {
             let earlier = runs.into_iter().rev().find_map(|it| Some((it, read(it).ok()?)));
+            location.check_reachable()?;
             let Some((run, files)) = earlier else { return Err(error) };
             (files, Some(format!("{error}; these are the files of the earlier run from {run}")))
         }

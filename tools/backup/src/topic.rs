@@ -147,6 +147,7 @@ impl<'a> TopicPlan<'a> {
             for (id, choice) in self.choices() {
                 report.expiring.add_records(set, id, choice, retention_ms, now_ms());
             }
+            set.store.location.check_reachable()?;
             if options.keeps_expired && !report.expiring.is_empty() {
                 import.suspend_retention().await?;
                 report.suspended_retention_ms = Some(retention_ms);

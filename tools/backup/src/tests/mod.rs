@@ -3,6 +3,7 @@
 mod damage;
 mod expiration;
 mod pruning;
+mod remote;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,12 +24,12 @@ use tempfile::TempDir;
 use uuid::Uuid;
 
 use crate::copy::{CopyError, LogCopier};
+use crate::location::list;
 use crate::manifest::{LogCopy, Manifest, SavedBroker, VERSION};
-use crate::objects::list;
 use crate::pace::Pace;
 use crate::part::Part;
 use crate::run::open_copier;
-use crate::{BackupSet, Error, RestorePlan, Selection, Servers, Summary};
+use crate::{BackupSet, Error, Location, RestorePlan, Selection, Servers, Summary};
 
 const CLUSTER: &str = "5L6g3nShT-eMCtK--X86sw";
 const ORDERS: Uuid = Uuid::from_u128(1);
@@ -100,6 +101,7 @@ fn batches_in(directory: &Path) -> Vec<(BatchHeader, Bytes)> {
 /// A cluster whose partitions are assigned to brokers 1 and 2.
 struct Fixture {
     root: TempDir,
+    location: Location,
     orders: Log,
     offsets: Log,
     scratch: Option<Log>,
@@ -114,6 +116,7 @@ impl Fixture {
         let root = tempfile::tempdir().unwrap();
         let [orders, offsets] = ["orders", "offsets"].map(|it| open_log(&root.path().join(it)));
         Self {
+            location: root.path().join("backup").into(),
             root,
             orders,
             offsets,
@@ -130,7 +133,7 @@ impl Fixture {
     }
 
     fn part(&self, broker: i32) -> Part {
-        Part::at(self.root.path().join(format!("backup/broker-{broker}")))
+        Part::at(self.location.join(format!("broker-{broker}")))
     }
 
     fn manifest(&self) -> Manifest {
@@ -147,7 +150,9 @@ impl Fixture {
 
     fn copier(&self, broker: i32) -> LogCopier {
         let (part, id) = (self.part(broker), ClusterId::parse(CLUSTER).unwrap());
-        part.create_and_lock().unwrap();
+        if self.location.remote.is_none() {
+            part.create_and_lock().unwrap();
+        }
         open_copier(&part, id, Pace::new(None), &mut self.manifest(), &mut Vec::new()).unwrap()
     }
 
@@ -210,7 +215,7 @@ impl Fixture {
     }
 
     fn open(&self) -> Result<BackupSet, Error> {
-        BackupSet::open(&self.root.path().join("backup"), None, None)
+        BackupSet::open(&self.location, None, None)
     }
 
     fn verify(&self) -> Result<Summary, Error> {
@@ -245,7 +250,8 @@ impl Fixture {
     /// The manifests and objects of a part.
     fn files(&self, broker: i32) -> Vec<PathBuf> {
         let part = self.part(broker);
-        let objects = list(&part.objects.0).unwrap().into_iter().flat_map(|it| list(&it).unwrap());
+        let directories = part.objects.0.directories().unwrap();
+        let objects = directories.iter().flat_map(|it| it.entries().unwrap());
         let manifests = list(&part.path).unwrap().into_iter().filter(|it| it.extension().is_some());
         objects.chain(manifests).collect()
     }

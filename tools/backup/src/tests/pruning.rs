@@ -17,7 +17,7 @@ fn the_last_copy_of_a_partition_stays_until_another_part_has_a_later_one() {
         );
     }
     assert_eq!(cluster.prune(1, 2), ["scratch-0"]);
-    let listed = crate::list_runs(&cluster.root.path().join("backup")).unwrap();
+    let listed = crate::list_runs(&cluster.location).unwrap();
     let shapes = listed.iter().map(|it| (it.replicas, it.is_reduced));
     assert_eq!(Vec::from_iter(shapes), [(1, true), (2, false), (2, false), (1, false)]);
     fs::remove_dir_all(cluster.part(2).path).unwrap();
@@ -35,7 +35,7 @@ fn the_copies_of_a_deleted_topic_go_with_their_runs() {
     cluster.back_up(1, &[ORDERS, OFFSETS, SCRATCH]);
     cluster.scratch = None;
     cluster.back_up(1, &[ORDERS, OFFSETS]);
-    let open = || BackupSet::open(&cluster.root.path().join("backup"), None, Some("scratch"));
+    let open = || BackupSet::open(&cluster.location, None, Some("scratch"));
     assert_eq!(open().unwrap().runs.len(), 1);
     assert!(cluster.prune(1, 1).is_empty());
     assert!(matches!(open(), Err(Error::NoTopic { .. })));

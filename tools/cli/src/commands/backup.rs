@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use backup::{BackupOptions, BackupSet, ListedRun, Selection, ServerFile, Servers, Summary};
+use backup::{
+    BackupOptions, BackupSet, ListedRun, Location, Selection, ServerFile, Servers, Summary,
+};
 use clap::Args;
 use jiff::Timestamp;
 use jiff::civil::Date;
@@ -27,13 +29,16 @@ use crate::output::{Output, Table};
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  janus backup --to /mnt/backup/janus --no-create --rate 50MB\n  \
+    janus backup --to s3://backups/janus --s3-config s3.properties\n  \
     janus backup --list /mnt/backup/janus\n  \
     janus backup --verify /mnt/backup/janus --max-age 25h"
 )]
 pub(crate) struct Backup {
-    /// Directory in which each machine has its part
+    /// Directory, or s3://BUCKET/PREFIX, in which each machine has its part
     #[arg(long, value_name = "DIR", required_unless_present_any = ["verify", "list"])]
     to: Option<PathBuf>,
+    #[command(flatten)]
+    s3: S3Config,
     /// Fail if the directory of --to does not exist, as when its storage is not mounted
     #[arg(long, conflicts_with_all = ["verify", "list"])]
     no_create: bool,
@@ -66,6 +71,19 @@ pub(crate) struct Backup {
 }
 
 #[derive(Debug, Args)]
+pub(super) struct S3Config {
+    /// File with the janus.remote.* settings for a backup in S3, such as its credentials
+    #[arg(long, value_name = "FILE")]
+    s3_config: Option<PathBuf>,
+}
+
+impl S3Config {
+    pub(super) fn locate(&self, name: &Path) -> Result<Location> {
+        Location::new(name, self.s3_config.as_deref()).map_err(classify)
+    }
+}
+
+#[derive(Debug, Args)]
 pub(super) struct ServerFiles {
     /// Configuration file of this machine's broker [default: /etc/janus/broker.properties]
     #[arg(long, value_name = "FILE")]
@@ -94,12 +112,12 @@ impl Backup {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         if let Some(directory) = &self.list {
-            return list(directory, &output);
+            return list(&self.s3.locate(directory)?, &output);
         }
         let Some(directory) = self.to else { return self.verify(&output) };
         let options = BackupOptions {
+            location: self.s3.locate(&directory)?,
             servers: self.servers.resolve()?,
-            directory,
             included: self.include,
             keep: self.keep.into(),
             timeout: self.wait,
@@ -138,7 +156,8 @@ impl Backup {
 
     fn verify(&self, output: &Output) -> Result<()> {
         let directory = self.verify.as_deref().expect("--to, --list or --verify is required");
-        let set = BackupSet::open(directory, self.before, None).map_err(classify)?;
+        let location = self.s3.locate(directory)?;
+        let set = BackupSet::open(&location, self.before, None).map_err(classify)?;
         let (selection, verdict) =
             read_backup(output, |progress| Selection::verify(&set, progress))?;
         let summary = selection.summary();
@@ -157,8 +176,8 @@ impl Backup {
     }
 }
 
-fn list(directory: &Path, output: &Output) -> Result<()> {
-    let runs = backup::list_runs(directory).map_err(classify)?;
+fn list(location: &Location, output: &Output) -> Result<()> {
+    let runs = backup::list_runs(location).map_err(classify)?;
     runs.iter().filter_map(|it| it.error.as_ref()).for_each(|it| output.warn(it));
     Ok(output.print_json_or_table(&json!({ "runs": runs }), || {
         let mut table = Table::new(["PART", "STARTED", "AGE", "REPLICAS", "SIZE", "ADDED", "NOTE"]);

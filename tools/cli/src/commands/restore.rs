@@ -13,7 +13,8 @@ use util::UsageError;
 use util::words::{bytes, count_with_noun, list};
 
 use super::backup::{
-    ServerFiles, classify, completeness, describe, parse_time, read_backup, warn_of_problems,
+    S3Config, ServerFiles, classify, completeness, describe, parse_time, read_backup,
+    warn_of_problems,
 };
 use super::reassigning::parse_rate;
 use crate::arguments::GlobalOptions;
@@ -31,9 +32,11 @@ use crate::output::Output;
     janus restore --from /mnt/backup/janus --topic orders --groups"
 )]
 pub(crate) struct Restore {
-    /// Directory with the parts of all machines
+    /// Directory, or s3://BUCKET/PREFIX, with the parts of all machines
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
+    #[command(flatten)]
+    s3: S3Config,
     #[command(flatten)]
     servers: ServerFiles,
     /// Use the backups that started before this time, such as 2027-01-01 or 2027-01-01T12:00Z
@@ -80,8 +83,9 @@ impl Restore {
         let (Some(out), Some(part)) = (&self.files, &self.part) else {
             return self.restore_servers(&output);
         };
+        let location = self.s3.locate(&self.from)?;
         let (files, warning) =
-            backup::extract_files(&self.from, part, self.before, out).map_err(classify)?;
+            backup::extract_files(&location, part, self.before, out).map_err(classify)?;
         warning.iter().for_each(|it| output.warn(it));
         Ok(output.print_json_or_message(&json!({ "files": files }), || {
             format!("wrote {} below {}", count_with_noun(files.len(), "file"), out.display())
@@ -90,7 +94,7 @@ impl Restore {
 
     fn restore_servers(self, output: &Output) -> Result<()> {
         let servers = self.servers.resolve()?;
-        let set = BackupSet::open(&self.from, self.before, None)
+        let set = BackupSet::open(&self.s3.locate(&self.from)?, self.before, None)
             .and_then(|it| it.without_servers(&self.without.into_iter().collect()))
             .map_err(classify)?;
         let plan = read_backup(output, |progress| RestorePlan::new(&set, &servers, progress))?;
@@ -140,7 +144,8 @@ impl Restore {
             rate: self.rate,
             keeps_expired: !self.accept_expiration,
         };
-        let set = BackupSet::open(&self.from, self.before, Some(topic)).map_err(classify)?;
+        let location = self.s3.locate(&self.from)?;
+        let set = BackupSet::open(&location, self.before, Some(topic)).map_err(classify)?;
         let plan = read_backup(&output, |progress| TopicPlan::new(&set, &options, progress))?;
         check_losses(&plan.selection, self.accept_data_loss, &output)?;
         let spinner = output.start_spinner("restoring");
