@@ -4,7 +4,9 @@
 //! retried here. A write that fails may still take effect, even after its caller has stopped.
 //!
 //! A segment consists of printable ASCII characters other than space, `+` and `\`, and does not
-//! begin with a dot. No key may also be the directory of another key.
+//! begin with a dot. No key may also be the directory of another key. Nor should a name continue that
+//! of a directory beside it with a character below `/`, such as `-`: SeaweedFS lists `a/b` before
+//! `a-b`, so a listing after `a-b` would miss it.
 //!
 //! [`open()`] chooses `directory` or `s3` by the settings. [`check()`] tries every call on a store
 //! before it is trusted, and `contract` is the test that every implementation must pass.
