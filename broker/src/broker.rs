@@ -20,6 +20,7 @@ use crate::producer_ids::ProducerIds;
 use crate::replica::{FetchSessions, FollowerFetchTimes, ReplicaManager};
 use crate::self_fencing::SelfFencing;
 use crate::share::ShareDelivery;
+use crate::tier::TieredStorage;
 use crate::transactions::Transactions;
 
 /// Longer than any broker's uptime, but short enough to add to an `Instant` without overflow.
@@ -91,6 +92,7 @@ pub struct Broker {
     pub groups: Arc<GroupCoordinator>,
     pub transactions: Transactions,
     pub share: ShareDelivery,
+    pub tiers: TieredStorage,
     pub producer_ids: Arc<ProducerIds>,
     pub metrics: Arc<Metrics>,
     pub condition_monitor: ConditionMonitor,

@@ -31,6 +31,7 @@ pub fn check(broker: &Broker) -> Vec<Condition> {
     broker.condition_monitor.check(|list| {
         list_storage_conditions(&broker.replicas, list);
         broker.share.list_conditions(list);
+        broker.tiers.list_conditions(list);
         if let Some(rejection) = broker.membership.rejection.message() {
             list.add(kinds::METADATA_STORE_REJECTED, rejection);
         }

@@ -91,7 +91,11 @@ impl RestoredMetadata {
                 dropped_terms: 0,
                 terms: Vec::new(),
             })),
-            Record::Cluster(_) | Record::Broker(_) | Record::DeletionProof(_) => None,
+            // Without the bucket's tokens, a drill changes no object.
+            Record::Cluster(_)
+            | Record::Broker(_)
+            | Record::DeletionProof(_)
+            | Record::Bucket(_) => None,
             other => Some(other),
         };
         let records = recovered_records(saved, FIRST_GENERATION, now).into_iter();

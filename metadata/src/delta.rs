@@ -25,6 +25,7 @@ impl ClusterImage {
             configs,
             mirrors,
             former_mirrors,
+            tiers,
             partitions,
             topics,
             deletion_proofs,
@@ -37,11 +38,13 @@ impl ClusterImage {
             feature_levels: _,
             lineage: _,
             mode: _,
+            bucket: _,
             producer_ids: _,
             last_broker_epoch: _,
             copied: _,
             // These fields need no records, because they are derived from the others.
             topic_names: _,
+            tier_names: _,
             by_broker: _,
             leaderless: _,
             under_replicated: _,
@@ -56,6 +59,7 @@ impl ClusterImage {
         records.extend(configs.iter().map(|(resource, values)| config(resource, values)));
         records.extend(former_mirrors.values().map(|it| Record::FormerMirror(Mirror::clone(it))));
         records.extend(mirrors.values().map(|it| Record::Mirror(Mirror::clone(it))));
+        records.extend(tiers.values().cloned().map(Record::Tier));
         records.extend(partitions.values().map(|it| Record::Partition(it.clone())));
         records.extend(topics.values().map(|it| Record::Topic(Topic::clone(it))));
         records.extend(deletion_proofs.values().map(|it| Record::DeletionProof(**it)));
@@ -65,7 +69,7 @@ impl ClusterImage {
     /// Returns the records that turn this image into `next`, a later image of the same cluster. The
     /// cost is proportional to what changed. Cluster-wide values are never removed, so no record
     /// exists for their removal. Those are the cluster id, producer ids, features, store identity
-    /// (lineage), mode, last broker epoch and mode switch progress.
+    /// (lineage), mode, last broker epoch, mode switch progress and the bucket's tokens.
     pub fn delta(&self, next: &Self) -> Vec<Record> {
         let Self {
             features,
@@ -74,6 +78,7 @@ impl ClusterImage {
             configs,
             mirrors,
             former_mirrors,
+            tiers,
             partitions,
             topics,
             deletion_proofs,
@@ -86,11 +91,13 @@ impl ClusterImage {
             feature_levels: _,
             lineage: _,
             mode: _,
+            bucket: _,
             producer_ids: _,
             last_broker_epoch: _,
             copied: _,
             // These fields need no records, because they are derived from the others.
             topic_names: _,
+            tier_names: _,
             by_broker: _,
             leaderless: _,
             under_replicated: _,
@@ -145,6 +152,12 @@ impl ClusterImage {
         let whole = reset.iter().filter_map(|topic| mirrors.get(topic));
         records.extend(changed.chain(whole).map(|it| Record::Mirror(Mirror::clone(it))));
 
+        records.extend(self.tiers.diff(tiers).map(|item| match item {
+            DiffItem::Add(_, it) | DiffItem::Update { new: (_, it), .. } => {
+                Record::Tier(it.clone())
+            }
+            DiffItem::Remove(_, it) => Record::TierRemoved(it.name()),
+        }));
         let changed = upserts(&self.partitions, partitions);
         let changed = changed.filter(|(id, _)| kept(&id.topic)).map(|(_, it)| it);
         let whole = reset.iter().flat_map(|topic| next.partitions_of(topic));
@@ -218,6 +231,7 @@ impl ClusterImage {
             .chain(ids)
             .chain(epoch)
             .chain(copied)
+            .chain(self.bucket.as_deref().copied().map(Record::Bucket))
     }
 
     /// Returns the topics that a delta to `next` must remove: those that were deleted, were

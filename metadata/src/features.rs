@@ -53,7 +53,8 @@ pub const REPLICA_STATES: Level = 4;
 /// have lost nothing, each partition's [`crate::LogFacts`], explicit assignments, address ranges in
 /// ACLs, and share groups.
 pub const RELEASE_0_4: Level = 5;
-/// The `janus.version` of every format that release 0.5.0 adds: former mirrors, and fast fingerprints.
+/// The `janus.version` of every format that release 0.5.0 adds: former mirrors, fast fingerprints,
+/// and tiered storage.
 pub const RELEASE_0_5: Level = 6;
 /// The highest `janus.version` that this build supports.
 pub const LATEST: Level = RELEASE_0_5;

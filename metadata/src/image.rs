@@ -16,9 +16,9 @@ use crate::features::{
     FINGERPRINT_VERSION, FeatureLevels, INITIAL, JANUS_VERSION, Level, RELEASE_0_4, RELEASE_0_5,
 };
 use crate::{
-    Broker, BrokerId, ConfigResource, Controller, ControllerId, DeletionProof, Feature,
-    Fingerprint, Lineage, Mirror, MirroredName, ModeRecord, Partition, Position, ProducerIds,
-    Record, Topic, TopicPartition,
+    Broker, BrokerId, BucketTokens, ConfigResource, Controller, ControllerId, DeletionProof,
+    Feature, Fingerprint, Lineage, Mirror, MirroredName, ModeRecord, Partition, Position,
+    ProducerIds, Record, Tier, TierName, Topic, TopicPartition,
 };
 
 /// An immutable view of the cluster.
@@ -43,6 +43,12 @@ pub struct ClusterImage {
     pub mirrors: OrdMap<Arc<str>, Arc<Mirror>>,
     /// The promoted mirrors whose topics have been deleted or taken over.
     pub former_mirrors: OrdMap<MirroredName, Arc<Mirror>>,
+    /// By id. Read a partition's through [`Self::tier_of`].
+    pub tiers: OrdMap<Uuid, Arc<Tier>>,
+    /// The index of `tiers` by partition.
+    pub tier_names: OrdSet<TierName>,
+    /// `None` until a broker has reached a bucket.
+    pub bucket: Option<Arc<BucketTokens>>,
     pub producer_ids: Option<Arc<ProducerIds>>,
     pub features: OrdMap<String, Arc<Feature>>,
     /// The finalized feature levels; `None` if the cluster is at the initial level.
@@ -119,6 +125,20 @@ impl ClusterImage {
             Record::FormerMirrorRemoved(name) => {
                 sum.remove(&mut self.former_mirrors, "former-mirror", name);
             }
+            Record::Tier(it) => {
+                let before =
+                    sum.put(&mut self.tiers, "tier", it.id, it.clone()).map(|it| it.name());
+                if before != Some(it.name()) {
+                    before.and_then(|name| self.tier_names.remove(&name));
+                    self.tier_names.insert(it.name());
+                }
+            }
+            Record::TierRemoved(name) => {
+                if let Some(before) = sum.remove(&mut self.tiers, "tier", &name.id) {
+                    self.tier_names.remove(&before.name());
+                }
+            }
+            Record::Bucket(it) => sum.set(&mut self.bucket, "bucket", Arc::new(*it)),
             Record::ProducerIds(it) => {
                 sum.set(&mut self.producer_ids, "producer-ids", Arc::new(it.clone()));
             }

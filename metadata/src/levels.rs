@@ -3,14 +3,16 @@
 //! Every match is exhaustive, nested enums included, so a new variant does not compile until it has
 //! a level.
 
-use crate::control::{ConfigOperation, Election, MirrorChange, MirrorCommand, TopicSelector};
+use crate::control::{
+    ConfigOperation, Election, MirrorChange, MirrorCommand, TierCommand, TopicSelector,
+};
 use crate::features::{
     DATA_SAFETY, INITIAL, JANUS_VERSION, Level, RELEASE_0_4, RELEASE_0_5, REPLICA_STATES, SECURITY,
 };
 use crate::recovery::RecoveryCommand;
 use crate::{
     Command, ConfigResource, ControlError, DeletionCause, MirrorState, ModeRecord, Record,
-    ReplicaState, StopReason, StoreLocation,
+    ReplicaState, StopReason, StoreLocation, TierState,
 };
 
 impl Record {
@@ -36,7 +38,16 @@ impl Record {
             Self::Lineage(_) | Self::DeletionProofRemoved(_) => DATA_SAFETY,
             Self::Acls(_) | Self::UserCredential(_) | Self::ClientQuota(_) => SECURITY,
             Self::Mirror(it) => mirror_state_level(it.state),
-            Self::FormerMirror(_) | Self::FormerMirrorRemoved(_) => RELEASE_0_5,
+            Self::FormerMirror(_)
+            | Self::FormerMirrorRemoved(_)
+            | Self::TierRemoved(_)
+            | Self::Bucket(_) => RELEASE_0_5,
+            Self::Tier(it) => match it.state {
+                TierState::Active
+                | TierState::Unverified { .. }
+                | TierState::Stray
+                | TierState::Deleted => RELEASE_0_5,
+            },
             Self::DeletionProof(it) => match it.cause {
                 DeletionCause::TopicDeleted
                 | DeletionCause::Reassigned { .. }
@@ -90,6 +101,15 @@ impl Command {
             Self::Mirror(MirrorCommand::Change(MirrorChange::Stop(_, reason))) => {
                 mirror_state_level(MirrorState::Stopped(*reason))
             }
+            Self::Tier(
+                TierCommand::Commit { .. }
+                | TierCommand::Doubt { .. }
+                | TierCommand::Verify { .. }
+                | TierCommand::Purged(_)
+                | TierCommand::Rotate { .. }
+                | TierCommand::Claim { .. }
+                | TierCommand::Attach { .. },
+            ) => RELEASE_0_5,
             Self::UpdateFeatures(_)
             | Self::Recover(RecoveryCommand::ClearIsr { .. } | RecoveryCommand::Restore(_))
             | Self::ElectReplica { .. } => DATA_SAFETY,

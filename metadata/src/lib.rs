@@ -41,6 +41,7 @@ mod store;
 mod stored;
 pub mod switch;
 pub mod target;
+mod tier;
 
 pub use codec::BATCH_BYTES_MAX;
 pub use commit::{CommitError, ControllerEpoch, Offset, Position};
@@ -62,3 +63,7 @@ pub use partition_states::{
 pub use record::*;
 pub use store::{Leadership, MetadataStore, PreparedCommit};
 pub use switch::{Mode, ModeRecord, StoreLocation};
+pub use tier::{
+    BucketTokens, LastBatch, ManifestId, ManifestSummary, OldestObject, REMOTE_STORAGE_ENABLE,
+    Tier, TierName, TierState,
+};

@@ -20,8 +20,8 @@ use smallvec::SmallVec;
 pub use uuid::Uuid;
 
 use crate::{
-    FeatureLevels, Lineage, Mirror, MirroredName, ModeRecord, Position, SharedReplicaStates, name,
-    partition_states,
+    BucketTokens, FeatureLevels, Lineage, Mirror, MirroredName, ModeRecord, Position,
+    SharedReplicaStates, Tier, TierName, name, partition_states,
 };
 
 /// A broker's `node.id`.
@@ -80,6 +80,10 @@ pub enum Record {
     /// A promoted mirror whose topic has been deleted, or taken over by another mirror.
     FormerMirror(Mirror),
     FormerMirrorRemoved(MirroredName),
+    /// The records of a partition that are in the object store. It outlives its topic.
+    Tier(Arc<Tier>),
+    TierRemoved(TierName),
+    Bucket(BucketTokens),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -261,6 +265,12 @@ pub struct ClientQuota {
 impl From<Partition> for Record {
     fn from(partition: Partition) -> Self {
         Self::Partition(Arc::new(partition))
+    }
+}
+
+impl From<Tier> for Record {
+    fn from(tier: Tier) -> Self {
+        Self::Tier(Arc::new(tier))
     }
 }
 

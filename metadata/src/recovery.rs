@@ -167,7 +167,7 @@ pub fn recovered_records(copy: &ClusterImage, generation: u32, now: Duration) ->
     let next = skip(ids.next, PRODUCER_IDS_SKIPPED, now_ms * 1000);
     let floor = first_recovered_epoch(generation, now);
     let mut records: Vec<Record> =
-        copy.records().into_iter().filter_map(|it| recovered_record(it, floor)).collect();
+        copy.records().into_iter().filter_map(|it| recovered_record(copy, it, floor)).collect();
     records.push(Record::ProducerIds(ProducerIds { next, ..ids }));
     records.push(Record::LastBrokerEpoch(skip(
         last_broker_epoch(copy),
@@ -179,7 +179,7 @@ pub fn recovered_records(copy: &ClusterImage, generation: u32, now: Duration) ->
 
 /// Adapts a record of the surviving metadata for the replacement store, raising leader and
 /// partition epochs to at least `floor`. Returns `None` if the record must be dropped.
-fn recovered_record(record: Record, floor: i32) -> Option<Record> {
+fn recovered_record(copy: &ClusterImage, record: Record, floor: i32) -> Option<Record> {
     let skip = |epoch: i32| epoch.saturating_add(EPOCHS_SKIPPED).max(floor);
     Some(match record {
         Record::Partition(it) => {
@@ -208,6 +208,9 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
             if it.state.has_source() && !mutants::active(Mutant::MirrorResumesAfterRecovery) =>
         {
             Record::Mirror(Mirror { state: MirrorState::Stopped(StopReason::Unverified), ..it })
+        }
+        Record::Tier(it) if !mutants::active(Mutant::TrustRecoveredTier) => {
+            it.in_doubt(copy).into()
         }
         // Drop the records that let an older broker delete a reassigned replica's log: the replica may
         // have moved back to that broker since the metadata was copied.
@@ -259,7 +262,9 @@ mod tests {
         let removed = vec![RemovedReplica { broker: 4, leader_epoch: 2 }];
         let states = ReplicaStates { offline: vec![1], removed, ..kept.clone() }.into();
         let copied = Record::from(Partition { states, ..partition("orders", 0, &[1, 2]) });
-        let Some(Record::Partition(recovered)) = recovered_record(copied, 0) else {
+        let Some(Record::Partition(recovered)) =
+            recovered_record(&ClusterImage::default(), copied, 0)
+        else {
             panic!("the partition was dropped")
         };
         assert_eq!(*recovered.states, kept);

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
-    Broker, BrokerId, ClientQuota, Cluster, Config, Controller, ControllerId, DeletionProof,
-    Feature, FeatureLevels, Lineage, LogFacts, Mirror, MirroredName, ModeRecord, Partition,
-    Position, ProducerIds, Record, ResourceAcls, SharedReplicaStates, Topic, UserCredential,
+    Broker, BrokerId, BucketTokens, ClientQuota, Cluster, Config, Controller, ControllerId,
+    DeletionProof, Feature, FeatureLevels, Lineage, LogFacts, Mirror, MirroredName, ModeRecord,
+    Partition, Position, ProducerIds, Record, ResourceAcls, SharedReplicaStates, Tier, TierName,
+    Topic, UserCredential,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -46,6 +47,9 @@ enum SerializedRecord {
     Mirror(Mirror),
     FormerMirror(Mirror),
     FormerMirrorRemoved(MirroredName),
+    Tier(Arc<Tier>),
+    TierRemoved(TierName),
+    Bucket(BucketTokens),
 }
 
 impl Serialize for Record {
@@ -87,6 +91,9 @@ impl Serialize for Record {
             Self::Mirror(it) => SerializedRecord::Mirror(it),
             Self::FormerMirror(it) => SerializedRecord::FormerMirror(it),
             Self::FormerMirrorRemoved(it) => SerializedRecord::FormerMirrorRemoved(it),
+            Self::Tier(it) => SerializedRecord::Tier(it),
+            Self::TierRemoved(it) => SerializedRecord::TierRemoved(it),
+            Self::Bucket(it) => SerializedRecord::Bucket(it),
         };
         stored.serialize(to)
     }
@@ -125,6 +132,9 @@ impl<'de> Deserialize<'de> for Record {
             SerializedRecord::Mirror(it) => Self::Mirror(it),
             SerializedRecord::FormerMirror(it) => Self::FormerMirror(it),
             SerializedRecord::FormerMirrorRemoved(it) => Self::FormerMirrorRemoved(it),
+            SerializedRecord::Tier(it) => Self::Tier(it),
+            SerializedRecord::TierRemoved(it) => Self::TierRemoved(it),
+            SerializedRecord::Bucket(it) => Self::Bucket(it),
         })
     }
 }

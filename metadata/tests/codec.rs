@@ -11,7 +11,7 @@ use std::fmt::Write;
 use metadata::codec::{self, DecodeError, FORMAT_VERSION};
 use metadata::control::{
     AlterClientQuota, AlterConfigs, AlterPartition, ConfigOperation, CreateTopic, Election,
-    MirrorChange, MirrorCommand, MirrorLeader, RegisterBroker, SetReplicaState, TopicSelector,
+    MirrorChange, MirrorCommand, PartitionLeader, RegisterBroker, SetReplicaState, TopicSelector,
     UpdateFeatures,
 };
 use metadata::features::{INITIAL, LATEST, Level};
@@ -450,7 +450,7 @@ fn mirror(state: MirrorState) -> Mirror {
 fn mirror_commands() -> Vec<Command> {
     let (seen, topic_id) = (mirror(MirrorState::Following), Uuid::from_u128(2));
     let (name, source) = (seen.name.clone(), seen.source.clone());
-    let leader = MirrorLeader { broker: 1, topic_id, partition: 3, leader_epoch: 4 };
+    let leader = PartitionLeader { broker: 1, topic_id, partition: 3, leader_epoch: 4 };
     let topic = CreateTopic {
         name: "t".into(),
         id: topic_id,

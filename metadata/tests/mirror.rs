@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use metadata::contract::broker;
-use metadata::control::{CreateTopic, MirrorChange, MirrorCommand, MirrorLeader, TopicSelector};
+use metadata::control::{CreateTopic, MirrorChange, MirrorCommand, PartitionLeader, TopicSelector};
 use metadata::features::LATEST;
 use metadata::{
     Broker, ClusterImage, Command, CommandResult, ControllerSettings, FeatureLevels, Mirror,
@@ -70,8 +70,8 @@ fn epochs(image: &ClusterImage) -> Vec<i32> {
     image.partitions.values().map(|it| it.leader_epoch).collect()
 }
 
-fn leader(leader_epoch: i32) -> MirrorLeader {
-    MirrorLeader { broker: 1, topic_id: ID, partition: 0, leader_epoch }
+fn leader(leader_epoch: i32) -> PartitionLeader {
+    PartitionLeader { broker: 1, topic_id: ID, partition: 0, leader_epoch }
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_follower_takes_over_from_a_leader_that_fails_during_its_truncation() {
     let stop = change(MirrorChange::Stop(mirror(&image), StopReason::Diverged));
     execute(&mut image, &stop);
     let broker = image.partition(&"t".into(), 0).unwrap().leader.unwrap();
-    let truncation = MirrorCommand::ElectForTruncation(MirrorLeader { broker, ..leader(0) });
+    let truncation = MirrorCommand::ElectForTruncation(PartitionLeader { broker, ..leader(0) });
     execute(&mut image, &Command::Mirror(truncation));
     assert_eq!(image.partition(&"t".into(), 0).unwrap().unclean_epoch(), Some(1));
 

@@ -51,13 +51,16 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     ("share-state", "config coordinator-state kafka"),
     ("mirror-protocol", "kafka metadata records"),
     ("strays", "kafka"),
+    ("tier-protocol", "kafka"),
+    ("tier-state", "metadata records"),
+    ("tier-store", "bucket metadata records telemetry tier-state"),
     ("transaction-state", "coordinator-state kafka"),
     ("group-state", "coordinator-state kafka"),
     (
         "janus-broker",
-        "config connection coordinator-state group-state grpc kafka metadata metadata-copy \
+        "bucket config connection coordinator-state group-state grpc kafka metadata metadata-copy \
          metadata-zookeeper mirror-protocol partition-log records replica-state share-state startup strays \
-         telemetry transaction-state",
+         telemetry tier-protocol tier-state tier-store transaction-state",
     ),
     ("admin-client", "config connection kafka planner records strays"),
     ("health", "admin-client config grpc kafka metadata strays"),

@@ -22,12 +22,19 @@ const TRANSACTION_BYTES_MAX: u64 = 1 << 30;
 #[derive(Debug, Default)]
 pub struct AbortLookup {
     indexes: Vec<(Arc<AbortIndex>, Option<DeferredFileHandle>)>,
+    /// The transactions of records that are not in the log.
+    known: Vec<AbortedTransaction>,
 }
 
 impl AbortLookup {
+    /// A lookup that finds exactly these transactions.
+    pub fn of(known: Vec<AbortedTransaction>) -> Self {
+        Self { indexes: Vec::new(), known }
+    }
+
     /// Whether there is no transaction index to search, so [`Self::execute`] finds nothing.
     pub fn is_empty(&self) -> bool {
-        self.indexes.is_empty()
+        self.indexes.is_empty() && self.known.is_empty()
     }
 
     /// Whether [`Self::execute`] may block to read a transaction index file.
@@ -38,7 +45,7 @@ impl AbortLookup {
     /// Returns the aborted transactions that overlap `offsets`, ordered by marker offset. `offsets`
     /// must be within the range for which this lookup was planned.
     pub fn execute(&self, offsets: Range<i64>) -> Result<Vec<AbortedTransaction>, StorageError> {
-        let mut found = Vec::new();
+        let mut found = self.known.clone();
         for (index, file) in &self.indexes {
             if let Some(file) = file.as_ref().filter(|_| index.needs_file(&offsets)) {
                 let missing =
@@ -122,6 +129,6 @@ impl Log {
                 indexes.push((index.clone(), None));
             }
         }
-        Ok(AbortLookup { indexes })
+        Ok(AbortLookup { indexes, known: Vec::new() })
     }
 }

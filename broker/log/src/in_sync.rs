@@ -110,7 +110,7 @@ impl StoredInSyncRecord {
     /// The part of the record that still holds for a newly opened `log`.
     pub(crate) fn verified(&self, log: &Log, remains: Remains) -> InSyncRecord {
         let has_records = self.end_offset <= log.log_end_offset()
-            && (self.end_offset <= log.log_start_offset()
+            && (self.end_offset <= log.local_start_offset()
                 || log.epoch_of(self.end_offset - 1) == Some(self.last_epoch));
         let Remains { has_kept_cache, acknowledged_offset, file_id } = remains;
         let cut_offset = log.flush.cut_offset();

@@ -40,7 +40,7 @@
 //!   index of its segment, and every entry has its marker. Entries below the recovery point are
 //!   synced.
 //!
-//! This crate neither implements remote storage nor computes the high watermark.
+//! This crate neither reads the tier of a partition nor computes the high watermark.
 //!
 //! | File | Verified by | If it is wrong |
 //! |---|---|---|
@@ -101,6 +101,7 @@ mod shared;
 pub mod stray;
 mod tail;
 mod text_file;
+mod tiered;
 mod timestamps;
 mod transactions;
 mod truncation;
@@ -137,7 +138,7 @@ pub use producers::{ProducedBatch, ProducerError, ProducerState};
 pub use read::{DiskRead, PlannedRead, ReadError, SegmentRegion, ZeroCopy};
 pub use removal::RemovalReason;
 pub use repair::{PendingRepairIo, REPAIR_BYTES_MAX, RepairBatches, RepairError};
-pub use retention::{DeletedLog, RetentionResult};
+pub use retention::{DeletedLog, Limits, RetentionResult};
 pub use scrub::{CorruptRange, SegmentScrub};
 pub use segment::ScanError;
 pub use shared::SharedLogResources;

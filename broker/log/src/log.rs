@@ -16,7 +16,7 @@ use crate::directory;
 use crate::disk::{self, StorageError};
 use crate::parts::{
     AppendTimes, CheckpointBounds, CorruptionMarker, EpochCheckpoint, FlushState, OrderedDeletion,
-    PendingUnlinks, Truncations,
+    PendingUnlinks, TierMarker, Truncations,
 };
 use crate::producers::{ProducerState, ProducerStates};
 use crate::segment::{LogLocation, ScanError, Segment};
@@ -35,6 +35,7 @@ pub struct Log {
     pub(crate) log_start_offset: i64,
     pub(crate) log_end_offset: i64,
     pub(crate) ordered_deletion: OrderedDeletion,
+    pub(crate) tier: TierMarker,
     pub(crate) flush: FlushState,
     pub(crate) checkpoints: CheckpointBounds,
     /// The offset up to which the log has been compacted, or `None` if it never was.
@@ -161,8 +162,9 @@ impl Log {
             .map_err(|what| BrokenInvariant { directory: self.location.directory.clone(), what })
     }
 
-    /// Offset of the first record that may be read.
-    pub fn log_start_offset(&self) -> i64 {
+    /// Offset of the first record that this log can return. The partition starts earlier if it has a
+    /// tier.
+    pub fn local_start_offset(&self) -> i64 {
         self.log_start_offset
     }
 

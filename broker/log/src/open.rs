@@ -35,7 +35,7 @@ use crate::log::{Log, LogError};
 use crate::log_start::log_start_from_epochs;
 use crate::parts::{
     AppendTimes, CheckpointBounds, CorruptionMarker, EpochCheckpoint, FlushState, OrderedDeletion,
-    PendingUnlinks, Truncations,
+    PendingUnlinks, TierMarker, Truncations,
 };
 use crate::producers::ProducerStates;
 use crate::removal::RemovalReason;
@@ -205,6 +205,7 @@ impl Log {
             log_end_offset: segments[0].base_offset,
             segments,
             ordered_deletion,
+            tier: TierMarker::load(directory, &listing)?,
             flush: FlushState::new(checkpoints.cap(recovery.recovery_point)),
             checkpoints,
             cleaned_offset,

@@ -7,6 +7,7 @@ mod epoch_checkpoint;
 mod flush_state;
 mod ordered_deletion;
 mod pending_unlinks;
+mod tier_marker;
 mod truncations;
 
 pub(crate) use append_times::AppendTimes;
@@ -16,4 +17,5 @@ pub(crate) use epoch_checkpoint::EpochCheckpoint;
 pub(crate) use flush_state::FlushState;
 pub(crate) use ordered_deletion::OrderedDeletion;
 pub(crate) use pending_unlinks::PendingUnlinks;
+pub(crate) use tier_marker::TierMarker;
 pub(crate) use truncations::Truncations;

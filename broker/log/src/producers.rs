@@ -358,6 +358,13 @@ impl ProducerStates {
 
     /// Writes a snapshot of the state at `offset`.
     pub(crate) fn write_snapshot(&self, directory: &Path, offset: i64) -> Result<(), StorageError> {
+        disk::write_atomically_unsynced(
+            &segment_path(directory, offset, "snapshot"),
+            &self.encode(),
+        )
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut producers: Vec<_> = self.iter().collect();
         producers.sort_by_key(|(id, _)| *id);
         let count = self.snapshot_entries();
@@ -384,7 +391,7 @@ impl ProducerStates {
         file.put_i16(SNAPSHOT_VERSION);
         file.put_u32(crc32c(&body));
         file.put_slice(&body);
-        disk::write_atomically_unsynced(&segment_path(directory, offset, "snapshot"), &file)
+        file
     }
 
     /// Reads the snapshot at `offset`. Returns `None` if it is missing or corrupt.
@@ -403,7 +410,7 @@ impl ProducerStates {
         Ok(producers)
     }
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (mut header, mut body) = bytes.split_at_checked(SNAPSHOT_HEADER_BYTES)?;
         if header.get_i16() != SNAPSHOT_VERSION || header.get_u32() != crc32c(body) {
             return None;

@@ -19,6 +19,12 @@ pub enum RemovalReason {
     LeaderLogStart,
     /// The leader has deleted all of a follower's offsets, but the follower's retention keeps some.
     DeletedOnlyByLeader,
+    /// The partition's tier has these records.
+    Tiered,
+    /// The start of the partition's tier has passed these records, or the tier was deleted.
+    TierStart,
+    /// The log does not continue the tier, and may have records that the tier lacks.
+    DisplacedByTier,
     /// A mirrored log adopts the log start offset of its source.
     SourceLogStart,
     /// The records are below the log start offset, which was advanced earlier.
@@ -71,6 +77,7 @@ impl RemovalReason {
                 | Self::TornTail
                 | Self::Unreadable
                 | Self::DeletedOnlyByLeader
+                | Self::DisplacedByTier
         )
     }
 }
@@ -84,6 +91,9 @@ impl fmt::Display for RemovalReason {
             Self::Rewritten => "the coordinator has rewritten its state",
             Self::LeaderLogStart => "the leader's log start offset moved",
             Self::DeletedOnlyByLeader => "the leader has deleted them; kept as a stray",
+            Self::Tiered => "the tier has them",
+            Self::TierStart => "deleted from the tier",
+            Self::DisplacedByTier => "the log does not continue the tier; kept as a stray",
             Self::SourceLogStart => "the source of the mirror has deleted them",
             Self::BelowLogStart => "below the log start offset",
             Self::Compaction => "compaction",

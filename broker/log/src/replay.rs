@@ -108,10 +108,8 @@ impl Log {
         offset: i64,
         inserted: &Bytes,
     ) -> Result<Vec<AbortedTransaction>, StorageError> {
-        let snapshots = directory::list_snapshot_offsets(&self.location.directory)?;
-        let (from, mut producers) = self.load_latest_producer_snapshot(&snapshots, offset)?;
         // Corruption elsewhere in the log must not prevent this repair.
-        self.replay_producer_state(&mut producers, from..offset, &mut |_| Ok(()))?;
+        let mut producers = self.producer_state_at(offset)?;
         let aborts =
             records::batches(inserted).map_while(Result::ok).filter_map(|(bytes, header)| {
                 let marker =
@@ -119,6 +117,14 @@ impl Log {
                 producers.apply_batch(&header, marker.flatten(), self.times.appended_ms())
             });
         Ok(aborts.collect())
+    }
+
+    /// The state after the intact batches below `offset`.
+    pub(crate) fn producer_state_at(&self, offset: i64) -> Result<ProducerStates, StorageError> {
+        let snapshots = directory::list_snapshot_offsets(&self.location.directory)?;
+        let (from, mut producers) = self.load_latest_producer_snapshot(&snapshots, offset)?;
+        self.replay_producer_state(&mut producers, from..offset, &mut |_| Ok(()))?;
+        Ok(producers)
     }
 
     /// Loads the newest usable producer snapshot at or below `limit`, and returns its offset and

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
+use crate::config::LogConfig;
 use crate::directory;
 use crate::disk::{self, StorageError};
 use crate::log::Log;
@@ -25,6 +26,27 @@ impl RetentionResult {
     }
 }
 
+/// The age and the total size beyond which the oldest segments go. A negative value is no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    pub ms: i64,
+    pub bytes: i64,
+}
+
+impl Limits {
+    pub const NONE: Self = Self { ms: -1, bytes: -1 };
+}
+
+impl LogConfig {
+    /// The limits of the topic's retention that apply now.
+    pub fn retention(&self) -> Limits {
+        match self.delete {
+            true => Limits { ms: self.effective_retention_ms(), bytes: self.retention_bytes },
+            false => Limits::NONE,
+        }
+    }
+}
+
 impl Log {
     /// Deletes the segments that retention no longer keeps, except those with records at or above
     /// `high_watermark`.
@@ -33,15 +55,68 @@ impl Log {
         now_ms: i64,
         high_watermark: i64,
     ) -> Result<RetentionResult, StorageError> {
-        let mut removed = RetentionResult::default();
-        let mut size_bytes = self.size_bytes();
-        let mut reasons = Vec::new();
+        let reasons = self.deletion_reasons(self.config.retention(), now_ms, high_watermark)?;
+        self.delete_segments(reasons, now_ms)
+    }
+
+    /// Takes the place of [`Self::delete_old_segments`] if the records below `tiered_end` are in a
+    /// tier. It deletes only those, by the limits of the `local` retention.
+    pub fn delete_tiered_segments(
+        &mut self,
+        local: Limits,
+        tiered_end: i64,
+        now_ms: i64,
+        high_watermark: i64,
+    ) -> Result<RetentionResult, StorageError> {
+        let limit = tiered_end.min(self.last_batch_segment()).max(self.log_start_offset);
+        let mut reasons = self.deletion_reasons(local, now_ms, limit.min(high_watermark))?;
+        for reason in reasons.iter_mut().filter(|it| **it != RemovalReason::BelowLogStart) {
+            *reason = RemovalReason::Tiered;
+        }
+        self.delete_segments(reasons, now_ms)
+    }
+
+    /// The base offset of the segment with the last batch. Local retention keeps it, because elections,
+    /// backups and mirrors compare that batch.
+    pub fn last_batch_segment(&self) -> i64 {
+        self.segments[self.segment_index(self.log_end_offset - 1)].base_offset
+    }
+
+    /// The end of the oldest segments that are beyond `limits`, and end at or below `limit_offset`. At
+    /// least the local start offset.
+    pub fn offset_beyond(
+        &self,
+        limits: Limits,
+        now_ms: i64,
+        limit_offset: i64,
+    ) -> Result<i64, StorageError> {
+        let last = self.deletion_reasons(limits, now_ms, limit_offset)?.len().checked_sub(1);
+        Ok(last.map_or(0, |it| self.segment_end_offset(it)).max(self.log_start_offset))
+    }
+
+    /// Why each of the oldest segments is to be deleted.
+    fn deletion_reasons(
+        &self,
+        limits: Limits,
+        now_ms: i64,
+        limit_offset: i64,
+    ) -> Result<Vec<RemovalReason>, StorageError> {
+        let (mut size_bytes, mut reasons) = (self.size_bytes(), Vec::new());
         while let Some(reason) =
-            self.deletion_reason(reasons.len(), size_bytes, now_ms, high_watermark)?
+            self.deletion_reason(reasons.len(), size_bytes, limits, now_ms, limit_offset)?
         {
             size_bytes -= u64::from(self.segments[reasons.len()].size);
             reasons.push(reason);
         }
+        Ok(reasons)
+    }
+
+    fn delete_segments(
+        &mut self,
+        mut reasons: Vec<RemovalReason>,
+        now_ms: i64,
+    ) -> Result<RetentionResult, StorageError> {
+        let mut removed = RetentionResult::default();
         if reasons.len() == self.segments.len() {
             // All segments have expired, so roll an empty one at the log end offset.
             match self.roll(self.log_end_offset, now_ms) {
@@ -98,25 +173,23 @@ impl Log {
         &self,
         index: usize,
         size_bytes: u64,
+        limits: Limits,
         now_ms: i64,
-        high_watermark: i64,
+        limit_offset: i64,
     ) -> Result<Option<RemovalReason>, StorageError> {
         let Some(segment) = self.segments.get(index) else { return Ok(None) };
         let active = index + 1 == self.segments.len();
         let end = self.segments.get(index + 1).map_or(self.log_end_offset, |it| it.base_offset);
-        if end > high_watermark || active && segment.size == 0 {
+        if end > limit_offset || active && segment.size == 0 {
             return Ok(None);
         }
         if end <= self.log_start_offset {
             return Ok(Some(RemovalReason::BelowLogStart));
         }
-        if !self.config.delete {
-            return Ok(None);
-        }
-        let too_old = self.config.effective_retention_ms() >= 0
-            && now_ms.saturating_sub(segment.newest_ms(&self.location)?) > self.config.retention_ms;
-        let excess = self.config.retention_bytes >= 0
-            && size_bytes.saturating_sub(segment.size.into()) >= self.config.retention_bytes as u64;
+        let too_old =
+            limits.ms >= 0 && now_ms.saturating_sub(segment.newest_ms(&self.location)?) > limits.ms;
+        let excess = limits.bytes >= 0
+            && size_bytes.saturating_sub(segment.size.into()) >= limits.bytes as u64;
         let by_size = (excess && !active).then_some(RemovalReason::RetentionSize);
         Ok(too_old.then_some(RemovalReason::RetentionTime).or(by_size))
     }

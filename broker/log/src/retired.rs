@@ -82,7 +82,7 @@ impl Log {
             self.epoch_of(offset).filter(|_| is_known).map_or("null".into(), |it| it.to_string())
         };
         let committed = match reason {
-            RemovalReason::DeletedOnlyByLeader => {
+            RemovalReason::DeletedOnlyByLeader | RemovalReason::DisplacedByTier => {
                 format!(r#""committed_from":{},"#, self.log_start_offset)
             }
             RemovalReason::Diverged => r#""was_uncommitted":true,"#.into(),

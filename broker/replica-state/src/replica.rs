@@ -135,6 +135,11 @@ impl<P, R> Replica<P, R> {
         follows.then(|| (self.leader_high_watermark - log_end_offset).max(0))
     }
 
+    /// Whether this replica leads, or has had a fetch from its current leader without a divergence.
+    pub fn matches_leader(&self) -> bool {
+        matches!(self.role, Role::Leader(_)) || self.leader_high_watermark > 0
+    }
+
     pub fn leader_epoch(&self) -> i32 {
         match &self.role {
             Role::Unassigned => -1,

@@ -9,12 +9,13 @@ use kafka::messages::{
     IncrementalAlterConfigsResponse, alter_configs, incremental_alter_configs as incremental,
 };
 use kafka::{ErrorCode, Str};
-use metadata::control::{AlterConfigs, ConfigOperation};
+use metadata::control::{AlterConfigs, ConfigOperation, enables_tiering};
 use metadata::{BrokerId, Command, ConfigResource};
 
 use super::config_resource::{ResourceType, resolve_resource};
 use super::error::{ApiError, error_fields};
 use super::forward::forward;
+use super::tier::check_may_enable;
 use super::{RequestContext, loggers};
 
 /// How long to wait for the controller. Neither request has a timeout field.
@@ -114,6 +115,7 @@ async fn alter_resource_configs(
             }
             false => build_command(change, options, me)
                 .and_then(|it| validate_group_config(context, it))
+                .and_then(|it| validate_tiering(context, it))
                 .map(Some),
         })
         .collect();
@@ -160,6 +162,19 @@ fn validate_group_config(
         context.broker.share.limits().validate_change(changed).map_err(|it| invalid(&it))?;
         let dead_letters = changed(share_state::DEAD_LETTER_TOPIC).unwrap_or_default();
         context.broker.share.check_dead_letter_topic(dead_letters).map_err(|it| invalid(&it))?;
+    }
+    Ok(command)
+}
+
+fn validate_tiering(
+    context: &RequestContext,
+    command: AlterConfigs,
+) -> Result<AlterConfigs, ApiError> {
+    if let ConfigResource::Topic(_) = command.resource {
+        let before =
+            context.broker.image().configs.get(&command.resource).cloned().unwrap_or_default();
+        let is_enabled = command.preview(&before).is_ok_and(|it| enables_tiering(&it));
+        check_may_enable(context, is_enabled && !enables_tiering(&before))?;
     }
     Ok(command)
 }

@@ -100,7 +100,7 @@ fn extent_of(log: &Log) -> Result<LogCut, StorageError> {
         bytes,
     };
     Ok(LogCut {
-        start_offset: log.log_start_offset(),
+        start_offset: log.local_start_offset(),
         end_offset: log.log_end_offset(),
         last_epoch: log.last_epoch().unwrap_or(-1),
         segments: log.segment_files()?.into_iter().map(cut).collect(),

@@ -9,12 +9,13 @@ use kafka::messages::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse,
 };
 use kafka::{ErrorCode, Str};
-use metadata::control::CreateTopic;
+use metadata::control::{CreateTopic, enables_tiering};
 use metadata::{BrokerId, Command, Record, Uuid};
 
 use super::RequestContext;
 use super::error::ApiError;
 use super::forward::{forward, request_timeout};
+use super::tier::check_may_enable;
 use crate::replica::dynamic_settings;
 
 /// The name of Kafka's metadata log, which clients may not create as a topic.
@@ -34,7 +35,9 @@ pub(super) async fn create_topics(
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut submitted = Vec::new();
     for topic in request.topics.iter().filter(|it| !duplicates.contains(&it.name)) {
-        match build_command(topic, request.validate_only) {
+        let command = build_command(topic, request.validate_only)
+            .and_then(|it| check_may_enable(&context, enables_tiering(&it.configs)).map(|()| it));
+        match command {
             Ok(command) => submitted.push(command),
             Err(error) => topics.push(error_result(&topic.name, &error)),
         }

@@ -20,8 +20,6 @@ use super::forward::request_timeout;
 use crate::control::Requester;
 use crate::replica::{Partition, ReaderSignal, ReplicaError, WakeOn};
 
-/// The special offset in a DeleteRecords request that stands for the high watermark.
-const HIGH_WATERMARK: i64 = -1;
 const NO_LOW_WATERMARK: i64 = -1;
 /// How often a waiting request checks for fenced brokers, whose replicas it does not wait for.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -119,7 +117,7 @@ async fn record_in_metadata(
     }
 }
 
-/// Deletes the records on the leader. Returns the offset that the low watermark must reach.
+/// Deletes the records on the leader, unless the partition is tiered. Returns the offset that the low watermark must reach.
 fn delete_on_leader(
     context: &RequestContext,
     image: &ClusterImage,
@@ -151,12 +149,11 @@ fn delete_on_leader(
         ));
     }
     let previous = partition.offsets()?.log_start_offset;
-    let log_start_offset = partition.delete_records(wanted.offset)?;
-    if log_start_offset > previous {
+    let required = partition.delete_records(wanted.offset)?;
+    if required > previous {
         let id = &partition.id;
-        context.audit(format_args!("deleted the records of {id} below offset {log_start_offset}"));
+        context.audit(format_args!("deleted the records of {id} below offset {required}"));
     }
-    let required = if wanted.offset == HIGH_WATERMARK { log_start_offset } else { wanted.offset };
     Ok((partition, required))
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka::ErrorCode;
-use metadata::control::{CreateTopic, MirrorCommand, MirrorLeader};
+use metadata::control::{CreateTopic, MirrorCommand, PartitionLeader};
 use metadata::features::RELEASE_0_4;
 use metadata::{ClusterImage, Command, Mirror, Uuid};
 use mirror_protocol::{
@@ -251,8 +251,8 @@ fn find(
     find_replica(&broker.replicas, image, topic_id, id.index)
 }
 
-fn leader(broker: &Broker, id: PartitionId, leader_epoch: i32) -> MirrorLeader {
-    MirrorLeader {
+fn leader(broker: &Broker, id: PartitionId, leader_epoch: i32) -> PartitionLeader {
+    PartitionLeader {
         broker: broker.options.id,
         topic_id: id.topic_id,
         partition: id.index,

@@ -64,6 +64,7 @@ mod scram_credentials;
 mod share;
 mod strays;
 mod throttling;
+mod tier;
 mod topic_defaults;
 mod topics_on_demand;
 mod transactions;
@@ -256,6 +257,7 @@ impl UndecodedRequest {
             ApiKey::JanusEvents => self.handle(events::read_controller_events),
             ApiKey::JanusMirror => self.handle(mirror::mirror),
             ApiKey::JanusStrays => self.handle(strays::strays),
+            ApiKey::JanusTier => self.handle(tier::tier),
             ApiKey::UnregisterBroker => self.handle(unregister_broker::unregister_broker),
             ApiKey::ListConfigResources => {
                 self.handle(list_config_resources::list_config_resources)

@@ -143,7 +143,8 @@ async fn replace_log(
     key: PartitionId,
     stray: Option<StrayId>,
 ) -> Result<(), ApiError> {
-    let staged = run_blocking(context, move |it| it.stage_restore(key, stray)).await?;
+    let image = context.broker.image();
+    let staged = run_blocking(context, move |it| it.stage_restore(&image, key, stray)).await?;
     let ((topic_id, partition), broker) = (key, context.broker.options.id);
     submit(
         context,

@@ -181,6 +181,7 @@ impl ThrottledResponse for kafka::event_history::EventHistoryResponse {}
 impl ThrottledResponse for kafka::events::EventsResponse {}
 impl ThrottledResponse for mirror_protocol::MirrorResponse {}
 impl ThrottledResponse for strays::StraysResponse {}
+impl ThrottledResponse for tier_protocol::TierResponse {}
 impl ThrottledResponse for WriteShareGroupStateResponse {}
 impl ThrottledResponse for WriteTxnMarkersResponse {}
 

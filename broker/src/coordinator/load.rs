@@ -114,7 +114,7 @@ impl<S: CoordinatorShard> Loader<S> {
     /// records are skipped.
     async fn replay(
         &self,
-        partition: &Partition,
+        partition: &Arc<Partition>,
         leader_epoch: i32,
         skip_corrupt: bool,
     ) -> Result<(S, i64), ReplicaError> {
@@ -180,7 +180,7 @@ impl<S: CoordinatorShard> Loader<S> {
         Ok((shard, at))
     }
 
-    async fn wait_for_replication(partition: &Partition, leader_epoch: i32, end_offset: i64) {
+    async fn wait_for_replication(partition: &Arc<Partition>, leader_epoch: i32, end_offset: i64) {
         let replicated = partition.wait_for_high_watermark(end_offset);
         if !S::STRICT_LOAD {
             tokio::time::timeout(REPLICATION_WAIT, replicated).await.ok();
@@ -197,7 +197,7 @@ impl<S: CoordinatorShard> Loader<S> {
     /// Waits for the metadata image that made this broker the leader. Every topic mentioned in the
     /// coordinator's log was created before that image, so the coordinator can treat a topic that
     /// is missing from the image as deleted.
-    async fn wait_for_image(&self, partition: &Partition, leader_epoch: i32) {
+    async fn wait_for_image(&self, partition: &Arc<Partition>, leader_epoch: i32) {
         let mut changes = self.images.changes();
         let has_epoch = |image: &ClusterImage| {
             image.partitions.get(&partition.id).is_some_and(|it| it.leader_epoch >= leader_epoch)

@@ -54,7 +54,7 @@ impl CheckpointOffsets {
         Self {
             high_watermark,
             recovery_point: log.recovery_point(),
-            log_start_offset: log.log_start_offset(),
+            log_start_offset: log.local_start_offset(),
             cleaned_offset: log.cleaned_offset(),
         }
     }

@@ -7,6 +7,7 @@ mod disks;
 mod partitions;
 mod share;
 mod strays;
+mod tiers;
 mod transaction_coordinator;
 
 use std::sync::Arc;
@@ -168,6 +169,8 @@ impl MonitoredServer for BrokerMonitoring {
         self.write_groups(page);
         self.write_membership(page);
         share::write(page, &self.broker.share, &image);
+        let store = self.broker.replicas.disks().tier_store();
+        tiers::write(page, store.map(|it| &**it), &image, self.broker.options.id);
         transaction_coordinator::write(page, &self.broker, &image);
         page.write_gauge(
             "janus_metadata_store_rejected",

@@ -22,9 +22,13 @@ pub(super) enum Duty {
     Compact,
     /// Another replica's log started after this one's at the last checkpoint.
     ReportEarlierStart,
+    /// Its partition has a tier, or is to get one.
+    MaintainTier,
+    /// Its log has yet to name its tier, or it leads and must verify that tier.
+    SettleTier,
 }
 
-const DUTIES: usize = 4;
+const DUTIES: usize = 6;
 
 /// The duties of one replica.
 #[derive(Default)]
@@ -57,8 +61,14 @@ impl DutyQueues {
 
     /// Queues a replica for all its duties. Call it once the `find` of [`Self::due`] returns it.
     pub(super) fn add(&self, partition: &Partition) {
-        let all: [Duty; DUTIES] =
-            [Duty::CheckIsr, Duty::FlushAndCheckpoint, Duty::Compact, Duty::ReportEarlierStart];
+        let all: [Duty; DUTIES] = [
+            Duty::CheckIsr,
+            Duty::FlushAndCheckpoint,
+            Duty::Compact,
+            Duty::ReportEarlierStart,
+            Duty::MaintainTier,
+            Duty::SettleTier,
+        ];
         all.into_iter()
             .filter(|it| partition.has_duty(*it))
             .for_each(|it| self.push(it, partition.key()));

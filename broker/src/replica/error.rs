@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kafka::ErrorCode;
 use partition_log::AppendError;
 use replica_state::Rejection;
+use tier_store::TierError;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReplicaError {
@@ -59,6 +60,12 @@ pub enum ReplicaError {
     Halted,
     #[error("storage: {0}")]
     Storage(String),
+    #[error("the partition serves no client until its tier is verified; see `janus tier status`")]
+    UnverifiedTier,
+    #[error("this broker has no janus.remote.url")]
+    NoBucket,
+    #[error(transparent)]
+    Tier(Arc<TierError>),
 }
 
 impl ReplicaError {
@@ -107,7 +114,9 @@ impl ReplicaError {
             Self::TimedOut => ErrorCode::RequestTimedOut,
             Self::Append(error) => append_code(error),
             Self::Corrupt(_) => ErrorCode::CorruptMessage,
-            Self::Storage(_) => ErrorCode::KafkaStorageError,
+            Self::Storage(_) | Self::UnverifiedTier | Self::NoBucket | Self::Tier(_) => {
+                ErrorCode::KafkaStorageError
+            }
         }
     }
 }
@@ -127,6 +136,12 @@ impl From<Rejection> for ReplicaError {
 impl From<AppendError> for ReplicaError {
     fn from(error: AppendError) -> Self {
         Self::Append(Arc::new(error))
+    }
+}
+
+impl From<TierError> for ReplicaError {
+    fn from(error: TierError) -> Self {
+        Self::Tier(Arc::new(error))
     }
 }
 

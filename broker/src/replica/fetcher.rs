@@ -676,11 +676,11 @@ fn append(
     let records = data.records.unwrap_or_default();
     let is_confirmed = fields.confirmation.is_some_and(|it| it.leader_epoch == leader_epoch);
     let advances = is_confirmed || !records.is_empty();
+    let fetched = (records.to_bytes(), &*data.producer_snapshot);
     let log_start = partition.append_fetched(
         leader_epoch,
-        records.to_bytes(),
+        fetched,
         purged.is_some(),
-        data.high_watermark,
         leader_start,
         now_ms(),
     )?;

@@ -74,8 +74,8 @@ pub use inventory::{add_pre_recovery_retention, inventory};
 pub use isr::{IsrManager, IsrOptions};
 pub use maintenance::{Maintenance, MaintenanceOptions};
 pub use partition::{
-    AckCondition, Copied, FetchResult, LeaderAppended, LeaderLogStart, Partition, PartitionFetch,
-    Reader, ReplicaMetrics,
+    AckCondition, Copied, FetchResult, LeaderAppended, LeaderLogStart, LedTier, LogEnding,
+    Partition, PartitionFetch, Reader, ReplicaMetrics,
 };
 pub use repair::{ANY_REPLICA, Repairer, read_intact_batches};
 pub use replicas::{LeadershipChange, ReplicaManager, ReplicaManagerOptions};

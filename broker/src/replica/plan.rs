@@ -46,6 +46,9 @@ pub(super) enum MetadataUpdateStep<'a> {
     /// Applies topic configurations, but does not lower `min.insync.replicas` yet. It runs before
     /// leader and ISR changes, so that a shrunken ISR is checked against a raised minimum.
     ConfigureTopics(ReconfiguredTopics),
+    /// Applies the changed tiers. It runs before the roles, because a new leader checks its log
+    /// against its tier.
+    ApplyTiers(Vec<PartitionId>),
     /// Makes each replica a leader or follower, except those whose log did not open.
     ApplyRoles(Vec<AssignedReplica<'a>>),
     /// Applies a lowered `min.insync.replicas`. This step runs after the role changes, so that a
@@ -61,6 +64,7 @@ pub(super) enum MetadataUpdateStep<'a> {
 struct MetadataChanges {
     partitions: Vec<TopicPartition>,
     removed_topics: Vec<Arc<str>>,
+    tiers: Vec<PartitionId>,
     reconfigured_topics: BTreeSet<Arc<str>>,
     is_broker_reconfigured: bool,
 }
@@ -84,6 +88,8 @@ impl MetadataChanges {
                 Record::Mirror(mirror) => {
                     changes.reconfigured_topics.insert(mirror.topic.clone());
                 }
+                Record::Tier(tier) => changes.tiers.push((tier.topic_id, tier.partition)),
+                Record::TierRemoved(name) => changes.tiers.push((name.topic_id, name.partition)),
                 Record::Config(config) => match &config.resource {
                     ConfigResource::Topic(name) => {
                         changes.reconfigured_topics.insert(name.clone());
@@ -115,6 +121,7 @@ pub(super) fn plan_metadata_update<'a>(
     let MetadataChanges {
         mut partitions,
         removed_topics,
+        tiers,
         reconfigured_topics,
         is_broker_reconfigured,
     } = MetadataChanges::of(image, records, me);
@@ -159,6 +166,7 @@ pub(super) fn plan_metadata_update<'a>(
         (!moved_away.is_empty()).then_some(MetadataUpdateStep::Remove(moved_away)),
         (!wanted.is_empty()).then_some(MetadataUpdateStep::Open(wanted)),
         topics.map(MetadataUpdateStep::ConfigureTopics),
+        (!tiers.is_empty()).then_some(MetadataUpdateStep::ApplyTiers(tiers)),
         has_roles.then_some(MetadataUpdateStep::ApplyRoles(roles)),
         has_configs.then_some(MetadataUpdateStep::LowerMinIsr),
         has_roles.then_some(MetadataUpdateStep::AssignFetchers),

@@ -246,7 +246,7 @@ impl Repairer {
         copy: &RepairBatches,
         failure: &mut RepairFailure,
     ) -> Option<bool> {
-        let is_deleted = |log: &Log, _| range.offsets.end <= log.log_start_offset();
+        let is_deleted = |log: &Log, _| range.offsets.end <= log.local_start_offset();
         let is_deleted = partition.read_log(is_deleted) == Some(true);
         match replace_range(partition, range, copy).await {
             Ok(()) if is_deleted => {

@@ -4,12 +4,15 @@
 use std::sync::Arc;
 
 use kafka::PartitionId;
-use metadata::{ClusterImage, Uuid};
-use strays::{BrokerStorageReport, StrayId};
+use metadata::{ClusterImage, Tier, Uuid};
+use partition_log::stray;
+use records::BatchHeader;
+use strays::{BrokerStorageReport, Stray, StrayId};
+use tier_state::{Continuity, LocalLog};
 
 use super::halted::HaltError;
 use super::{ReplicaError, ReplicaManager};
-use crate::logs::{RestoreRequest, StrayError};
+use crate::logs::{RestoreRequest, StrayEntry, StrayError};
 
 #[derive(Debug, thiserror::Error)]
 pub enum StrayCommandError {
@@ -17,6 +20,11 @@ pub enum StrayCommandError {
     NotAssigned,
     #[error("the broker was elected, but failed to restore the stray; see its log")]
     NotRestored,
+    #[error(
+        "these records do not continue the partition's tier, which ends at offset {0}; restore them \
+         with --as"
+    )]
+    BehindTier(i64),
     #[error(transparent)]
     Stray(#[from] StrayError),
     #[error(transparent)]
@@ -84,9 +92,11 @@ impl StrayCommands<'_> {
     /// election. If `stray` is `None`, the election uses the log of the halted local follower.
     pub fn stage_restore(
         &self,
+        image: &ClusterImage,
         key: PartitionId,
         stray: Option<StrayId>,
     ) -> Result<Arc<RestoreRequest>, StrayCommandError> {
+        let tier = image.tier_of(key.0, key.1);
         if matches!(self.0.find(key.0, key.1), Err(ReplicaError::NotLeader)) {
             return Err(StrayCommandError::NotAssigned);
         }
@@ -94,7 +104,13 @@ impl StrayCommands<'_> {
         let last_epoch = match &stray {
             None => {
                 let halted = partition.as_ref().and_then(|it| it.describe_halt());
-                halted.ok_or(HaltError::NotHalted)?.last_epoch
+                let halted = halted.ok_or(HaltError::NotHalted)?;
+                if let Some(tier) =
+                    tier.filter(|_| partition.as_ref().is_some_and(|it| !it.continues_tier()))
+                {
+                    return Err(StrayCommandError::BehindTier(tier.end_offset));
+                }
+                halted.last_epoch
             }
             Some(id) if (id.topic_id, id.partition) != (Some(key.0), key.1) => {
                 return Err(StrayError::NotFound.into());
@@ -108,6 +124,9 @@ impl StrayCommands<'_> {
                         })
                     });
                     checked.ok_or(StrayError::NoContinuation(entry.stray.start_offset))??;
+                }
+                if let Some(tier) = tier.filter(|it| !continues(&entry, it)) {
+                    return Err(StrayCommandError::BehindTier(tier.end_offset));
                 }
                 entry.stray.last_epoch
             }
@@ -124,4 +143,18 @@ impl StrayCommands<'_> {
         }
         Ok(self.0.find(replacement.key.0, replacement.key.1).map(drop)?)
     }
+}
+
+/// Whether a leader whose log ends with these records would pass its check against the tier.
+fn continues(entry: &StrayEntry, tier: &Tier) -> bool {
+    let header = stray::last_header(entry.path(), tier.end_offset, i32::MAX).ok().flatten();
+    let batch = header.and_then(|it| BatchHeader::parse(&it).ok());
+    let Stray { start_offset, end_offset, .. } = entry.stray;
+    let log = LocalLog {
+        start_offset,
+        end_offset,
+        epoch: batch.map(|it| it.partition_leader_epoch),
+        batch,
+    };
+    tier_state::continuity(tier.end_offset, tier.last_batch(), &log) == Continuity::Continues
 }

@@ -20,6 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use metadata::ClusterImage;
 use mutants::RecoveryPath;
 use partition_log::{RemovalReason, stray};
 use records::BatchHeader;
@@ -142,10 +143,12 @@ impl RetiredLogCleaner {
                 // Its replicas would vouch for records that `janus mirror resume` is about to
                 // truncate.
                 Ok(())
-            } else {
+            } else if let Some(tiered_end) = self.tiered_end(&image, &entry, partition) {
                 let (entry, config) = (&entry, config.log);
-                let subject = Subject { entry, records, partition, config, required };
+                let subject = Subject { entry, records, partition, config, tiered_end, required };
                 self.delete_if_replicated(&mut finder, &subject).await
+            } else {
+                Ok(())
             };
             if let Err(error) = outcome {
                 tracing::warn!("{}: cannot clean up {}: {error}", partition.id, entry.stray.name);
@@ -170,6 +173,23 @@ impl RetiredLogCleaner {
                 && stray.last_epoch < proven.max(partition.unclean_epoch()),
             is_whole_log: stray.reason != StrayReason::Truncated,
         }
+    }
+
+    /// The end of the partition's tier, or 0. `None` while this broker cannot rely on the tier.
+    fn tiered_end(
+        &self,
+        image: &ClusterImage,
+        entry: &StrayEntry,
+        partition: &metadata::Partition,
+    ) -> Option<i64> {
+        let Some(tier) =
+            image.tier_of(entry.stray.topic_id.unwrap_or_default(), entry.stray.partition)
+        else {
+            return Some(0);
+        };
+        let has_bucket =
+            self.replicas.disks().tier_store().is_some_and(|it| it.lease.check().is_ok());
+        (has_bucket && tier.is_verified_in(partition.leader_epoch)).then_some(tier.end_offset)
     }
 
     /// The offset below which the partition no longer has a place for a truncated tail.

@@ -56,8 +56,12 @@ impl Broker {
             },
             Directories::new(directories.collect(), Vec::new(), HOST, 0),
         );
-        let options =
-            ReplicaManagerOptions { me: 1, settings: Arc::default(), metrics: Arc::default() };
+        let options = ReplicaManagerOptions {
+            me: 1,
+            settings: Arc::default(),
+            metrics: Arc::default(),
+            tier_store: None,
+        };
         // No broker has an address, so the fetchers connect to none.
         let peer = PeerOptions {
             me: 1,
@@ -126,10 +130,9 @@ impl Broker {
             self.partition()
                 .append_fetched(
                     leader_epoch,
-                    batch.build().unwrap(),
+                    (batch.build().unwrap(), &[]),
                     true,
-                    offset + 1,
-                    LeaderLogStart::default(),
+                    committed_to(offset + 1),
                     0,
                 )
                 .unwrap();
@@ -212,6 +215,11 @@ fn out_of_sync_image(leader_epoch: i32) -> ClusterImage {
 fn with_deletion_proof(mut image: ClusterImage, cause: DeletionCause) -> ClusterImage {
     image.apply(&Record::DeletionProof(DeletionProof { sequence: 0, topic_id: ID, cause }));
     image
+}
+
+/// The report of a leader that has deleted nothing.
+fn committed_to(high_watermark: i64) -> LeaderLogStart {
+    LeaderLogStart { high_watermark, ..Default::default() }
 }
 
 #[tokio::test]
@@ -380,7 +388,10 @@ async fn restoring_a_stray_keeps_the_replaced_records() {
         broker.replicate(1, 7);
 
         let stray = broker.displaced()[0][0].id();
-        let staged = broker.commands().stage_restore((ID, 0), Some(stray)).unwrap();
+        let staged = broker
+            .commands()
+            .stage_restore(&ClusterImage::default(), (ID, 0), Some(stray))
+            .unwrap();
         let elected = metadata::Partition {
             recovering: true,
             isr: [1][..].into(),
@@ -430,7 +441,7 @@ async fn a_follower_retires_forked_records_above_its_high_watermark() {
     broker.apply_incremental_update(in_sync_image(1)).await;
     broker
         .partition()
-        .append_fetched(1, batch(b"record"), true, 10, LeaderLogStart::default(), 0)
+        .append_fetched(1, (batch(b"record"), &[]), true, committed_to(10), 0)
         .unwrap();
 
     let recovered = 1 + metadata::recovery::EPOCHS_SKIPPED;
@@ -539,10 +550,7 @@ async fn a_copy_on_a_full_disk_is_deleted_once_its_leader_cannot_add_it_to_the_i
         assert_eq!(view.droppable_below_offset(1, &broker.partition()), limit);
     }
 
-    broker
-        .partition()
-        .append_fetched(1, Default::default(), true, 10, LeaderLogStart::default(), 0)
-        .unwrap();
+    broker.partition().append_fetched(1, Default::default(), true, committed_to(10), 0).unwrap();
     let in_sync =
         MetadataForSpaceDecision { image: Arc::new(in_sync_image(1)), is_confirmed: true };
     assert!(broker.replicas.abort_re_replications(0, &in_sync, 1).await.is_empty());
@@ -617,10 +625,10 @@ async fn follower_of_emptied_leader(root: &Path, ordered: i64) -> Broker {
         batch.partition_leader_epoch = 0;
         batch.push_next(crate::clock::now_ms(), None, Some(b"record"));
         let (batch, start) = (batch.build().unwrap(), LeaderLogStart::default());
-        broker.partition().append_fetched(0, batch, true, offset + 1, start, 0).unwrap();
+        broker.partition().append_fetched(0, (batch, &[]), true, start, 0).unwrap();
     }
     let start = LeaderLogStart { offset: 10, ordered, high_watermark: 10 };
-    let reported = broker.partition().append_fetched(0, Default::default(), true, 10, start, 0);
+    let reported = broker.partition().append_fetched(0, Default::default(), true, start, 0);
     // DeleteRecords must wait for the records that the follower only hides.
     let reported = reported.unwrap();
     assert_eq!((reported.offset, start.required_of(reported)), (ordered, ordered));

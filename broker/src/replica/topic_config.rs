@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use config::{CompressionType, DynamicSettings, Settings, TopicSettings, setting};
+use config::{CompressionType, DynamicSettings, Settings, TieringSettings, TopicSettings, setting};
+use metadata::control::enables_tiering;
 use metadata::{BrokerId, ClusterImage, ConfigResource, MirrorState};
 use partition_log::LogConfig;
 use records::Codec;
@@ -14,6 +15,7 @@ pub(super) struct TopicConfig {
     pub(super) log: LogConfig,
     pub(super) min_isr: usize,
     pub(super) mirror: Option<MirrorState>,
+    pub(super) tiering: TieringSettings,
 }
 
 /// This broker's settings with the cluster's dynamic defaults and its own dynamic values.
@@ -41,6 +43,10 @@ impl<'a> TopicConfigs<'a> {
     pub(super) fn new(settings: &Settings, image: &'a ClusterImage, me: BrokerId) -> Self {
         let settings = dynamic_settings(settings, image, me);
         Self { image, settings, resolved: BTreeMap::new() }
+    }
+
+    pub(super) fn image(&self) -> &'a ClusterImage {
+        self.image
     }
 
     /// The broker's settings, including the dynamic configuration.
@@ -72,7 +78,8 @@ fn resolve(broker: &DynamicSettings, image: &ClusterImage, topic: &str) -> Topic
         max_decompressed_message_bytes: topic.max_decompressed_message_bytes as u32,
         // A mirror deletes only what its source has deleted.
         delete: topic.delete && mirror.is_none_or(MirrorState::is_promoted),
-        compact: topic.compact,
+        // The controller does not know a default in this broker's file.
+        compact: topic.compact && !overrides.is_some_and(|it| enables_tiering(it)),
         delete_retention_ms: topic.delete_retention_ms,
         min_compaction_lag_ms: topic.min_compaction_lag_ms,
         max_compaction_lag_ms: topic.max_compaction_lag_ms,
@@ -99,5 +106,10 @@ fn resolve(broker: &DynamicSettings, image: &ClusterImage, topic: &str) -> Topic
             .get(setting!("janus.produce.validate.compressed.records")),
         producer_id_expiration_ms: i64::from(broker.get(setting!("producer.id.expiration.ms"))),
     };
-    TopicConfig { log, min_isr: topic.min_insync_replicas.max(1) as usize, mirror }
+    TopicConfig {
+        log,
+        min_isr: topic.min_insync_replicas.max(1) as usize,
+        mirror,
+        tiering: topic.tiering,
+    }
 }

@@ -54,6 +54,7 @@ impl MetadataApplier {
                 let dynamic = dynamic_settings(settings, image, settings.node_id());
                 let lifetime_ms = dynamic.get(config::setting!("janus.fetch.check.expiration.ms"));
                 self.broker.replicas.logs().set_check_lifetime_ms(lifetime_ms);
+                self.broker.tiers.configure(&dynamic);
                 let sizes = sizing::format_threads_and_budgets(&dynamic);
                 if sizes != logged_sizes {
                     tracing::info!("threads and memory budgets: {sizes}");

@@ -13,7 +13,7 @@ use startup::ServerCredentials;
 use tokio::sync::mpsc;
 
 use super::storage::{Storage, open_metadata_checkpoint};
-use super::{RunError, config_error};
+use super::{Environment, RunError, config_error};
 use crate::broker::{Broker, Options};
 use crate::control::{
     ControllerAddresses, ControllerSession, Membership, MetadataCheckpoint, MetadataUpdate,
@@ -34,6 +34,7 @@ use crate::replica::{
 };
 use crate::self_fencing::SelfFencing;
 use crate::share::{self, ShareCoordinator, ShareDelivery, StateClient};
+use crate::tier::{self, TieredStorage};
 use crate::transactions::{self, Transactions};
 
 /// A broker and its background tasks, which have not been started.
@@ -61,8 +62,10 @@ pub(super) fn assemble(
     security: &ServerCredentials,
     advertised: Vec<metadata::Listener>,
     storage: &mut Storage,
-    host: Host,
+    Environment { host, open_bucket }: Environment,
 ) -> Result<BrokerComponents, RunError> {
+    let tier_store =
+        open_bucket(&settings).map_err(config_error)?.map(|it| tier::open_store(&settings, it));
     let settings = Arc::new(settings);
     let me = settings.node_id();
     let cluster_id: Arc<str> = storage.cluster_id.to_string().into();
@@ -125,7 +128,12 @@ pub(super) fn assemble(
         addresses: settings.peer_address_overrides(),
     };
     let replicas = Arc::new(ReplicaManager::new(
-        ReplicaManagerOptions { me, settings: settings.clone(), metrics: metrics.clone() },
+        ReplicaManagerOptions {
+            me,
+            settings: settings.clone(),
+            metrics: metrics.clone(),
+            tier_store,
+        },
         build_log_manager(&settings, directories, storage.offline.clone(), last_store, host),
         fetcher_options(&settings, peer.clone(), &membership),
         isr_checks.clone(),
@@ -170,6 +178,12 @@ pub(super) fn assemble(
             damaged: isr_checks,
         },
     );
+    let tiers = TieredStorage::new(tier::Dependencies {
+        settings: settings.clone(),
+        cluster_id: cluster_id.clone(),
+        membership: membership.clone(),
+        replicas: replicas.clone(),
+    });
     let fetch_sessions =
         settings.get(setting!("max.incremental.fetch.session.cache.slots")).max(1) as usize;
     let broker = Arc::new(Broker {
@@ -186,6 +200,7 @@ pub(super) fn assemble(
         groups,
         transactions,
         share,
+        tiers,
         producer_ids,
         metrics,
         condition_monitor: security.condition_monitor(),

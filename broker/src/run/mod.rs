@@ -17,8 +17,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bucket::{Bucket, OpenError};
 use config::directory::DirectoryError;
-use config::{Role, ServerConfig, setting};
+use config::{Role, ServerConfig, Settings, setting};
 use metadata::features::Build;
 use partition_log::Host;
 use startup::ServerCredentials;
@@ -55,6 +56,21 @@ pub enum RunError {
     DirectoryFailed { offline: Vec<PathBuf>, reason: String },
 }
 
+/// What a broker takes from its surroundings besides files and sockets. A simulation has its own.
+#[derive(Clone, Copy)]
+pub struct Environment {
+    /// The clock and the disk statistics.
+    pub host: Host,
+    pub open_bucket: OpenBucket,
+}
+
+/// Returns the bucket that the settings name, if any.
+pub type OpenBucket = fn(&Settings) -> Result<Option<Arc<dyn Bucket>>, OpenError>;
+
+impl Environment {
+    pub const REAL: Self = Self { host: Host::REAL, open_bucket: bucket::open };
+}
+
 fn config_error(error: impl std::fmt::Display) -> RunError {
     RunError::Configuration(error.to_string())
 }
@@ -69,7 +85,7 @@ pub async fn run(
     config: ServerConfig,
     build: Build,
     offline: Vec<PathBuf>,
-    host: Host,
+    environment: Environment,
     stop: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     recorder::record(recorder::Event::Started);
@@ -77,15 +93,22 @@ pub async fn run(
     config.settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     let security = ServerCredentials::load(Role::Broker, &config).map_err(config_error)?;
     let ServerConfig { settings, listeners, .. } = config;
-    let mut storage = Storage::open(&settings, offline, host)?;
+    let mut storage = Storage::open(&settings, offline, environment.host)?;
     if let Some(directory) = storage.locks.first().map(|it| &it.path)
         && let Err(error) = recorder::open_journal(directory)
     {
         tracing::warn!("events will not survive a restart: {}: {error}", directory.display());
     }
     let ports = BoundPorts::bind(&settings, &listeners).await?;
-    let assembly =
-        assemble(settings, build, &listeners, &security, ports.advertised, &mut storage, host)?;
+    let assembly = assemble(
+        settings,
+        build,
+        &listeners,
+        &security,
+        ports.advertised,
+        &mut storage,
+        environment,
+    )?;
     let BrokerComponents { broker, session, updates, leaderships, .. } = assembly;
 
     tokio::spawn(reporter::serve_metadata_copy_requests(
@@ -132,6 +155,7 @@ pub async fn run(
     log_tasks.spawn(assembly.repairer.run());
     log_tasks.spawn(assembly.scrubber.run());
     log_tasks.spawn(assembly.stalls.run());
+    broker.tiers.spawn_tasks(&mut log_tasks);
     log_tasks.spawn(condition_source::check_periodically(broker.clone()));
     tokio::spawn(assembly.checkpoint.clone().run(broker.membership.images.clone()));
     tokio::spawn(disks::stop_checkpoints_in_failed_dirs(

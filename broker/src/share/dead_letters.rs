@@ -345,6 +345,7 @@ impl Originals {
     ) -> Result<Option<Record>, LetterError> {
         if offset >= self.end_offset {
             let config = DeliveryConfig { read_committed: false, ..led.config() };
+            led.replica.download_if_tiered(offset).await;
             let leader_epoch = led.check_leadership()?;
             let (read, batches) = match read_log(led, leader_epoch, offset, 1, true, &config).await
             {

@@ -16,6 +16,7 @@ use share_state::{
     EpochStart, OFFSET_RESET, OffsetReset, Operation, Request, SharePartition, SharePartitionKey,
     StateReply, StoredState, UNKNOWN_START,
 };
+use tier_store::Target;
 use util::locks;
 
 use super::coordinator::state_partition;
@@ -254,19 +255,18 @@ async fn first_start_offset(led: &LedPartition) -> Result<i64, ReplicaError> {
         OffsetReset::Latest
     });
     let (replica, is_current) = (&led.replica, led.replica.has_current_high_watermark());
-    let offsets = replica.offsets()?;
+    let (offsets, _) = replica.leader_offsets(-1)?;
     let found = match reset {
         OffsetReset::Earliest => Some(offsets.log_start_offset),
         OffsetReset::Latest => None,
         OffsetReset::ByDuration(age_ms) => {
             let since_ms = now_ms().saturating_sub(age_ms).max(0);
-            let plan = replica
-                .with_leader_log(led.check_leadership()?, |log, high_watermark| {
-                    log.plan_timestamp_search(since_ms, high_watermark)
-                })?;
-            let search = crate::blocking::run(move || plan?.execute()).await;
-            let search = search.map_err(|error| ReplicaError::Storage(error.to_string()))?;
-            search.map_err(|error| replica.handle_read_error(0, &error))?.map(|it| it.offset)
+            let found = replica.search_timestamp(
+                led.check_leadership()?,
+                Target::AtOrAfter(since_ms),
+                false,
+            );
+            found.await?.map(|it| it.offset)
         }
     };
     found.or(is_current.then_some(offsets.high_watermark)).ok_or(ReplicaError::OffsetNotAvailable)

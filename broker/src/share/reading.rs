@@ -115,7 +115,7 @@ impl Delivery {
         config: &DeliveryConfig,
     ) -> Result<Option<i64>, ShareError> {
         let led = &attachment.partition;
-        let offsets = led.replica.offsets()?;
+        let (offsets, _) = led.replica.leader_offsets(-1)?;
         let inspect = |it: &SharePartition| {
             (it.start_offset(), !config.has_dead_letters && it.has_given_up_records())
         };
@@ -123,8 +123,12 @@ impl Delivery {
         if drops_letters == Some(true) {
             led.update(config, SharePartition::drop_dead_letters);
         }
-        if start_offset.is_some_and(|it| it < offsets.log_start_offset) {
-            led.update(config, |it| it.follow_log_start(offsets.log_start_offset));
+        let log_start_offset = match mutants::active(Mutant::ShareFollowsLocalStart) {
+            true => offsets.local_start_offset,
+            false => offsets.log_start_offset,
+        };
+        if start_offset.is_some_and(|it| it < log_start_offset) {
+            led.update(config, |it| it.follow_log_start(log_start_offset));
         }
         let end_offset =
             if config.read_committed { offsets.last_stable_offset } else { offsets.high_watermark };

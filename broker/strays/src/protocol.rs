@@ -4,9 +4,7 @@
 //! ApiVersions does not list this API. Every broker that lists the feature `janus.version` supports
 //! it.
 
-use std::ops::RangeInclusive;
-
-use kafka::{ApiKey, DecodeError, DecodeReason, Decoder, EncodeError, Encoder, Message, Request};
+use kafka::{ApiKey, Request, json_message};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -64,33 +62,6 @@ impl Request for StraysRequest {
     type Response = StraysResponse;
 }
 
-macro_rules! json_message {
-    ($message:ident, $bytes_max:expr) => {
-        impl Message for $message {
-            const NAME: &'static str = stringify!($message);
-            const API_KEY: i16 = ApiKey::JanusStrays.code();
-            const VERSIONS: RangeInclusive<i16> = 0..=0;
-            const FLEXIBLE_FROM: i16 = i16::MAX;
-
-            fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
-                if !Self::VERSIONS.contains(&version) {
-                    let message = Self::NAME;
-                    return Err(d.error(DecodeReason::UnsupportedVersion { message, version }));
-                }
-                let json = d.bytes(false)?;
-                if json.len() > $bytes_max {
-                    return Err(d.error(DecodeReason::TooMuchMemory));
-                }
-                serde_json::from_slice(&json).map_err(|_| d.error(DecodeReason::InvalidJson))
-            }
-
-            fn encode(&self, e: &mut Encoder, _version: i16) -> Result<(), EncodeError> {
-                e.bytes(&serde_json::to_vec(self).expect("plain data is valid JSON"), false)
-            }
-        }
-    };
-}
-
 // Limit requests to 1 MiB: the largest carries the replica assignment of one topic.
-json_message!(StraysRequest, 1 << 20);
-json_message!(StraysResponse, 256 << 20);
+json_message!(StraysRequest, ApiKey::JanusStrays, 1 << 20);
+json_message!(StraysResponse, ApiKey::JanusStrays, 256 << 20);

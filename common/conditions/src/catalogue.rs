@@ -143,6 +143,41 @@ catalogue! {
         remedy: "see `janus mirror status`, and then resume the topic or fail over",
         manual: "docs/operations/mirroring.md#a-topic-has-stopped",
     }
+    BUCKET_NOT_OWNED {
+        name: "bucket_not_owned",
+        title: "unusable bucket",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Monitor,
+        remedy: "restore access to the bucket, or correct the janus.remote settings; if no other \
+                 cluster needs the bucket, run `janus tier claim`",
+        manual: "docs/operations/tiered-storage.md#the-bucket-has-an-owner",
+    }
+    TIER_UNVERIFIED {
+        name: "tier_unverified",
+        title: "partition that waits for its bucket",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Monitor,
+        remedy: "restore access to the bucket, or run `janus tier claim`; if the bucket is lost, \
+                 disable the topic's tier",
+        manual: "docs/operations/tiered-storage.md#unverified-tiers",
+    }
+    TIER_UNREADABLE {
+        name: "tier_unreadable",
+        title: "failed read of tiered records",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Monitor,
+        remedy: "run `janus tier status --verify`, and restore the objects that it names, or pass \
+                 them with `janus topics delete-records`",
+        manual: "docs/operations/tiered-storage.md#missing-or-corrupt-objects",
+    }
+    TIER_UPLOAD_OVERDUE {
+        name: "tier_upload_overdue",
+        title: "overdue upload",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::MonitorAsWarning,
+        remedy: "fix the cause, which `janus tier status` shows, before the disks fill",
+        manual: "docs/operations/tiered-storage.md#uploads",
+    }
     METADATA_STORE_REJECTED {
         name: "metadata_store_rejected",
         title: "rejected metadata store",

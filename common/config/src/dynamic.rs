@@ -11,13 +11,7 @@ use crate::{
 pub fn validate_topic_config(name: &str, value: &str) -> Result<(), String> {
     let key = topic_key(name)
         .ok_or_else(|| unknown_key_message("topic config name", name, topic_keys()))?;
-    key.validate(value)?;
-    if name == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true") {
-        return Err("Tiered storage functionality is disabled in the broker. Topic cannot be \
-                    configured with remote log storage."
-            .into());
-    }
-    Ok(())
+    key.validate(value)
 }
 
 /// Validates a set of topic configs.
@@ -141,7 +135,6 @@ mod tests {
             ("leader.replication.throttled.replicas", "1:a", "must be the literal '*'"),
             ("nope", "1", "Unknown topic config name: nope"),
             ("retention.m", "1", "(did you mean retention.ms?)"),
-            ("remote.storage.enable", "true", "Tiered storage functionality is disabled"),
         ] {
             let error = validate_topic_config(name, value).unwrap_err();
             assert!(error.contains(expected), "{name}={value}: {error}");

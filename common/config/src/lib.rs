@@ -66,6 +66,6 @@ pub use properties_file::{InvalidLine, PropertiesFile};
 pub use server::{Role, ServerConfig, StartupInputs};
 pub use settings::{DynamicSettings, Settings};
 pub use source::Source;
-pub use topic::{CompressionType, Synonym, TimestampType, TopicSettings};
+pub use topic::{CompressionType, Synonym, TieringSettings, TimestampType, TopicSettings};
 pub use typed::{DynamicSetting, Setting};
 pub use variable::VariableKind;

@@ -37,6 +37,18 @@ pub struct TopicSettings {
     pub message_timestamp_type: TimestampType,
     pub message_timestamp_before_max_ms: i64,
     pub message_timestamp_after_max_ms: i64,
+    pub tiering: TieringSettings,
+}
+
+/// A topic's settings for tiered storage. A negative limit means that there is none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TieringSettings {
+    /// Whether `remote.storage.enable` is true, and `remote.log.copy.disable` is not.
+    pub uploads: bool,
+    pub local_retention_ms: i64,
+    pub local_retention_bytes: i64,
+    pub copy_lag_ms: i64,
+    pub copy_lag_bytes: i64,
 }
 
 /// The codec with which a topic stores batches (`compression.type`).
@@ -82,7 +94,21 @@ impl TopicSettings {
             Some(Ok(bytes)) => bytes,
             _ => int("segment.bytes"),
         };
+        let flag = |name: &str| parse_bool(&value(name)).expect("validated when it was set");
+        let derived = |name: &str, sentinel: i64, from: i64| match long(name) {
+            own if own == sentinel => from.max(-1),
+            own => own,
+        };
+        let local_retention_ms = derived("local.retention.ms", -2, long("retention.ms"));
+        let local_retention_bytes = derived("local.retention.bytes", -2, long("retention.bytes"));
         Self {
+            tiering: TieringSettings {
+                uploads: flag("remote.storage.enable") && !flag("remote.log.copy.disable"),
+                local_retention_ms,
+                local_retention_bytes,
+                copy_lag_ms: derived("remote.copy.lag.ms", -1, local_retention_ms),
+                copy_lag_bytes: derived("remote.copy.lag.bytes", -1, local_retention_bytes),
+            },
             segment_bytes,
             segment_ms: long("segment.ms"),
             segment_jitter_ms: long("segment.jitter.ms"),
@@ -102,11 +128,10 @@ impl TopicSettings {
                 .expect("validated when it was set"),
             file_delete_delay_ms: long("file.delete.delay.ms"),
             flush_messages: long("flush.messages"),
-            flush_at_min_isr: value("janus.flush.at.min.isr").trim().eq_ignore_ascii_case("true"),
+            flush_at_min_isr: flag("janus.flush.at.min.isr"),
             flush_ms: long("flush.ms"),
             min_insync_replicas: int("min.insync.replicas"),
-            unclean_leader_election: parse_bool(&value("unclean.leader.election.enable"))
-                .expect("validated when it was set"),
+            unclean_leader_election: flag("unclean.leader.election.enable"),
             compression_type: match value("compression.type").as_str() {
                 "uncompressed" => CompressionType::Uncompressed,
                 "gzip" => CompressionType::Gzip,

@@ -276,6 +276,26 @@ mutants! {
     CleanerDropsBarrier = "cleaner-drops-barrier",
     /// A metadata recovery lets a mirror follow its source, although it may have been promoted.
     MirrorResumesAfterRecovery = "mirror-resumes-after-recovery",
+    /// A leader uploads the records of open transactions.
+    UploadAboveLso = "upload-above-lso",
+    /// Local retention deletes segments that the tier does not have yet.
+    DeleteLocalBeforeCommit = "delete-local-before-commit",
+    /// An object omits the aborted transactions whose markers are in later objects.
+    OmitLaterAborts = "omit-later-aborts",
+    /// A failed read from the bucket makes the consumer reset its position.
+    BucketErrorIsOutOfRange = "bucket-error-is-out-of-range",
+    /// A new leader does not check that its log continues the tier.
+    LeadBehindTier = "lead-behind-tier",
+    /// A metadata recovery relies on the tiers of the surviving copy.
+    TrustRecoveredTier = "trust-recovered-tier",
+    /// A share group skips the records that are only in the tier.
+    ShareFollowsLocalStart = "share-follows-local-start",
+    /// A leader deletes tiered records by its own clock alone.
+    TrustLeaderClock = "trust-leader-clock",
+    /// A follower that starts at the leader's local start does not get the producer state.
+    JoinWithoutSnapshot = "join-without-snapshot",
+    /// A broker writes to a bucket that has another cluster's token.
+    IgnoreOwner = "ignore-owner",
 }
 
 /// The mutants that the tests of `metadata/zookeeper` detect, by delaying the responses of a real

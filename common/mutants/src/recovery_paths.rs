@@ -90,6 +90,14 @@ recovery_paths! {
     RetiredLogDeleted = "retired-log-deleted",
     /// A broker synced several logs with one sync of their file system.
     FileSystemSynced = "file-system-synced",
+    /// A consumer got records that only the tier has.
+    ReadFromTier = "read-from-tier",
+    /// A new leader whose log did not continue the tier restarted it at the tiered end.
+    RestartedAtTieredEnd = "restarted-at-tiered-end",
+    /// A leader committed the bucket's newest manifest, because the metadata may have been outdated.
+    TierVerified = "tier-verified",
+    /// A leader skipped offsets that no replica could supply, so that its uploads continue.
+    GapInTier = "gap-in-tier",
 }
 
 /// A bit set of the `RecoveryPath`s that this process has executed.

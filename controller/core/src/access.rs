@@ -9,7 +9,7 @@ use std::time::Duration;
 use config::{Setting, Settings, setting};
 use grpc::ForwardedClient;
 use grpc::auth::{Peer, Role};
-use metadata::control::{MirrorCommand, TopicSelector};
+use metadata::control::{MirrorCommand, TierCommand, TopicSelector};
 use metadata::{
     ClusterImage, Command, ConfigResource, ControlError, ControllerSettings, Record, decide,
 };
@@ -244,6 +244,10 @@ fn may_submit(peer: Peer, command: &Command) -> bool {
         Command::Mirror(
             MirrorCommand::RestartLog { leader, .. } | MirrorCommand::ElectForTruncation(leader),
         ) => is(Role::Broker, leader.broker),
+        Command::Tier(it) => match it.leader() {
+            Some(leader) => is(Role::Broker, leader.broker),
+            None => peer.role == Role::Broker,
+        },
         Command::RegisterController(it) => is(Role::Controller, it.id),
         Command::FenceBroker { .. }
         | Command::UnfenceBroker { .. }
@@ -301,6 +305,7 @@ fn required_action<'a>(
         | Command::CreateAcls(_)
         | Command::DeleteAcls(_)
         | Command::Mirror(MirrorCommand::Create { .. } | MirrorCommand::Change(_))
+        | Command::Tier(TierCommand::Claim { .. } | TierCommand::Attach { .. })
         | Command::AlterUserCredential(_) => Alter.on_cluster(),
         // Reject all other commands, because no Kafka client request produces them.
         _ => return Err(ControlError::AuthorizationFailed(ResourceType::Cluster)),

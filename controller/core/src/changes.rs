@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use metadata::control::{AlterConfigs, ConfigOperation, Election, MirrorCommand};
+use metadata::control::{AlterConfigs, ConfigOperation, Election, MirrorCommand, TierCommand};
 use metadata::recovery::RecoveryCommand;
 use metadata::{Command, CommandResult, Record};
 
@@ -166,6 +166,14 @@ fn audit_entry(command: &Command, records: &[Record]) -> Option<AuditEntry> {
                 _ => None,
             })
         }
+        Command::Tier(TierCommand::Claim { token }) => {
+            change("claimed the bucket with token", &token.to_string(), String::new())
+        }
+        Command::Tier(TierCommand::Attach { topic, tiers }) => change(
+            "restored from the bucket topic",
+            &topic.name,
+            format!(", tiers: {}", tiers.len()),
+        ),
         Command::UnregisterBroker { id } => {
             change("unregistered broker", &id.to_string(), String::new())
         }

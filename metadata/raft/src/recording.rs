@@ -88,5 +88,7 @@ fn kind_of(record: &Record) -> &'static str {
         Record::UserCredential(_) => "credential",
         Record::ClientQuota(_) => "quota",
         Record::Mirror(_) | Record::FormerMirror(_) | Record::FormerMirrorRemoved(_) => "mirror",
+        Record::Tier(_) | Record::TierRemoved(_) => "tier",
+        Record::Bucket(_) => "bucket",
     }
 }

@@ -6,7 +6,7 @@ use config::{DynamicSettings, Settings, Type};
 
 use super::election::{ElectionRules, edit_partition_and_elect};
 use super::state::{CommandContext, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};
-use super::{AlterConfigs, CommandResult, ConfigOperation, topic};
+use super::{AlterConfigs, CommandResult, ConfigOperation, tier_settings, topic};
 use crate::{ClusterImage, Config, ConfigResource, ControlError, Partition, Record};
 
 /// The maximum size of one resource's configuration, which must fit as JSON in a znode of 1 MiB.
@@ -24,8 +24,12 @@ pub(super) fn alter(state: CommandContext<'_>, request: &AlterConfigs) -> Comman
     let before = before.map(|it| (**it).clone()).unwrap_or_default();
     let after = apply_config_operations(&before, request)?;
     validate_config_change(state, &request.resource, &before, &after)?;
-    if after == before || request.validate_only {
+    let deleted_tiers = tier_settings::deletions_on_disable(state.image, request, &before, &after)?;
+    if request.validate_only {
         return Ok(Vec::new());
+    }
+    if after == before {
+        return Ok(deleted_tiers);
     }
     let config = Record::Config(Config { resource: request.resource.clone(), values: after });
     let mut image = state.image.clone();
@@ -49,6 +53,7 @@ pub(super) fn alter(state: CommandContext<'_>, request: &AlterConfigs) -> Comman
     let settled: BTreeSet<_> = records.iter().map(|it| it.id.clone()).collect();
     let mut records: Vec<Record> = records.into_iter().map(Record::from).collect();
     records.push(config);
+    records.extend(deleted_tiers);
     if changed(UNCLEAN_LEADER_ELECTION) {
         let leaderless = partitions_of(state, &request.resource)
             .filter(|it| it.leader.is_none() && !settled.contains(&it.id));
@@ -62,10 +67,12 @@ pub(super) fn alter(state: CommandContext<'_>, request: &AlterConfigs) -> Comman
 /// Validates the configuration of a topic that is about to be created.
 pub(super) fn check_topic(
     state: CommandContext<'_>,
+    name: &str,
     values: &BTreeMap<String, String>,
 ) -> Result<(), ControlError> {
-    config::validate_topic_configs(&cluster_default_broker_settings(state), values)
-        .map_err(ControlError::InvalidConfig)?;
+    let broker = cluster_default_broker_settings(state);
+    config::validate_topic_configs(&broker, values).map_err(ControlError::InvalidConfig)?;
+    tier_settings::check_topic(state.image, &broker, name, &BTreeMap::new(), values)?;
     check_size(values)
 }
 
@@ -197,6 +204,19 @@ fn validate_config_change(
         ConfigResource::ClientMetrics(_) => each(&config::validate_client_metrics_config),
     };
     checked.map_err(ControlError::InvalidConfig)?;
+    match resource {
+        ConfigResource::Topic(name) => {
+            let broker = cluster_default_broker_settings(state);
+            tier_settings::check_topic(state.image, &broker, name, before, after)?;
+        }
+        ConfigResource::Broker(_) | ConfigResource::BrokerDefault
+            if touched.contains_key("log.cleanup.policy") =>
+        {
+            let broker = Settings::default().with_dynamic(after, &BTreeMap::new());
+            tier_settings::check_defaults(state.image, &broker)?;
+        }
+        _ => {}
+    }
     check_min_insync_replicas(state, resource, before, after)?;
     check_size(after)
 }

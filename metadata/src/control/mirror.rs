@@ -12,16 +12,19 @@
 //!   followers keep theirs as after any unclean election, but stay in the ISR, so the loss of the
 //!   leader's disk is an ordinary failover.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::state::CommandContext;
-use super::{CommandResult, CreateTopic, partition, replica_states, topic};
+use super::{
+    CommandResult, CreateTopic, PartitionLeader, partition, replica_states, tier_settings, topic,
+};
 use crate::{
-    BrokerId, ClusterImage, ControlError, LogFacts, Mirror, MirrorSource, MirrorState, Partition,
-    Record, StopReason, Topic, is_internal_topic,
+    ClusterImage, ConfigResource, ControlError, LogFacts, Mirror, MirrorSource, MirrorState,
+    Partition, Record, StopReason, Topic, is_internal_topic,
 };
 
 /// With `janus-mirror.` in front, a mirror's name is a group id.
@@ -39,12 +42,12 @@ pub enum MirrorCommand {
     Change(MirrorChange),
     /// Starts a new leader epoch, in which the log is empty and starts at `offset`.
     RestartLog {
-        leader: MirrorLeader,
+        leader: PartitionLeader,
         offset: i64,
     },
     /// Elects the leader again, uncleanly, so that it may truncate its log. The ISR and the ELR stay,
     /// because their members have every record that the truncation keeps.
-    ElectForTruncation(MirrorLeader),
+    ElectForTruncation(PartitionLeader),
 }
 
 /// A change to the mirror of an existing topic.
@@ -60,15 +63,6 @@ pub enum MirrorChange {
     Stop(Mirror, StopReason),
     Resume(Mirror),
     Promote(Mirror),
-}
-
-/// The leader of a mirrored partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MirrorLeader {
-    pub broker: BrokerId,
-    pub topic_id: Uuid,
-    pub partition: i32,
-    pub leader_epoch: i32,
 }
 
 pub(super) fn decide(state: CommandContext<'_>, command: &MirrorCommand) -> CommandResult {
@@ -111,6 +105,7 @@ fn create(
 ) -> CommandResult {
     let mirror = new_mirror(&request.name, request.id, name, source)?;
     check_never_promoted(state.image, &mirror)?;
+    check_untiered(&request.name, Some(&request.configs))?;
     let mut records = topic::create(state, request)?;
     if !state.image.topics.contains_key(&request.name) && !records.is_empty() {
         // After the partitions, so that `Reconcile` finds it if the creation is interrupted.
@@ -125,6 +120,18 @@ fn check_never_promoted(image: &ClusterImage, new: &Mirror) -> Result<(), Contro
         true => Err(ControlError::PolicyViolation(format!(
             "mirror {} has promoted topic {} before; use a mirror with another name",
             new.name, new.topic
+        ))),
+        false => Ok(()),
+    }
+}
+
+fn check_untiered(
+    topic: &str,
+    configs: Option<&BTreeMap<String, String>>,
+) -> Result<(), ControlError> {
+    match configs.is_some_and(tier_settings::is_enabled) {
+        true => Err(ControlError::InvalidConfig(format!(
+            "Remote log storage is unsupported for the mirrored topic {topic}"
         ))),
         false => Ok(()),
     }
@@ -183,6 +190,8 @@ fn apply_change(image: &ClusterImage, change: &MirrorChange) -> CommandResult {
     let mut records = Vec::new();
     if is_writable {
         check_never_promoted(image, &next)?;
+        let configs = image.configs.get(&ConfigResource::Topic(topic.name.clone()));
+        check_untiered(&topic.name, configs.map(|it| &**it))?;
         records.extend(image.former_mirror_record(&topic.name));
     }
     let raised = Vec::from_iter(raised_leader_epochs(image, &next));
@@ -211,7 +220,7 @@ pub(super) fn raised_leader_epochs<'a>(
 /// The partition of `leader`, if it still leads it and the topic is in an expected state.
 fn led_partition<'a>(
     state: CommandContext<'a>,
-    leader: &MirrorLeader,
+    leader: &PartitionLeader,
     is_expected: fn(MirrorState) -> bool,
 ) -> Result<&'a Arc<Partition>, ControlError> {
     let key = (leader.topic_id, leader.partition);

@@ -23,6 +23,8 @@ mod reconcile;
 mod recover;
 mod replica_states;
 mod state;
+mod tier;
+mod tier_settings;
 mod topic;
 
 use std::collections::BTreeMap;
@@ -36,10 +38,12 @@ pub use self::access::{AlterClientQuota, validate_new_acl};
 pub use self::features::{
     Server, SupportedLevelReport, UpdateFeatures, check_command_level, restrict_outcome_to_level,
 };
-pub use self::mirror::{MirrorChange, MirrorCommand, MirrorLeader, check_mirror_name};
+pub use self::mirror::{MirrorChange, MirrorCommand, check_mirror_name};
 pub use self::precondition::check_disruption;
 use self::state::CommandContext;
 pub use self::state::{ControllerSettings, effective_min_isr};
+pub use self::tier::TierCommand;
+pub use self::tier_settings::is_enabled as enables_tiering;
 pub use self::topic::check_name as check_topic_name;
 use crate::features::DATA_SAFETY;
 use crate::{
@@ -172,6 +176,7 @@ pub enum Command {
         releases: bool,
     },
     Mirror(MirrorCommand),
+    Tier(TierCommand),
 }
 
 impl Command {
@@ -221,6 +226,15 @@ pub struct CreateTopic {
 pub enum TopicSelector {
     Name(Arc<str>),
     Id(Uuid),
+}
+
+/// The leader of a partition, as the sender of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartitionLeader {
+    pub broker: BrokerId,
+    pub topic_id: Uuid,
+    pub partition: i32,
+    pub leader_epoch: i32,
 }
 
 /// An ISR change that a partition leader proposes (AlterPartition, KIP-497 and KIP-903).
@@ -344,6 +358,7 @@ fn decide_changes(
             )
         }
         Command::Mirror(it) => mirror::decide(state, it),
+        Command::Tier(it) => tier::decide(state, it),
         Command::ChangeMode(wanted) => mode::start_or_abort_switch(state, wanted),
         Command::RemoveController { id } => Ok(broker::remove_controller(state, *id)),
         Command::UpdateFeatures(it) => features::update(image, it),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::election::{ElectionRules, edit_partition_and_elect};
 use super::state::CommandContext;
-use super::{AlterPartition, CommandResult, Election, SetReplicaState, replica_states};
+use super::{AlterPartition, CommandResult, Election, SetReplicaState, replica_states, tier};
 use crate::{
     BrokerId, BrokerIds, ControlError, LogFacts, Partition, Record, ReplicaState, TopicPartition,
     Uuid,
@@ -185,14 +185,15 @@ pub(super) fn record_deletion(
     offset: i64,
 ) -> CommandResult {
     let before = find_for_leader(state, key, leader, leader_epoch)?;
-    if offset <= before.states.log.deleted_below {
-        return Ok(Vec::new());
+    let mut records = Vec::from_iter(tier::after_deletion(state.image, key, offset));
+    if offset > before.states.log.deleted_below {
+        records.push(Record::from(Partition {
+            states: before.states.with_log(LogFacts { deleted_below: offset, ..before.states.log }),
+            partition_epoch: before.partition_epoch + 1,
+            ..Partition::clone(before)
+        }));
     }
-    Ok(vec![Record::from(Partition {
-        states: before.states.with_log(LogFacts { deleted_below: offset, ..before.states.log }),
-        partition_epoch: before.partition_epoch + 1,
-        ..Partition::clone(before)
-    })])
+    Ok(records)
 }
 
 /// Like [`find_for_replica`], but fails unless `leader` leads the partition.

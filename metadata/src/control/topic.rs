@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::state::CommandContext;
-use super::{CommandResult, CreateTopic, TopicSelector, configs, placement};
+use super::{CommandResult, CreateTopic, TopicSelector, configs, placement, tier};
 use crate::assignment_size::{
     ASSIGNMENT_BYTES_MAX, Assignment, MOVING_ASSIGNMENT_BYTES_MAX, json_bytes,
 };
@@ -36,7 +36,7 @@ pub(super) fn create(state: CommandContext<'_>, request: &CreateTopic) -> Comman
         let reason = format!("topic id {} is already in use or reserved", request.id);
         return Err(ControlError::InvalidRequest(reason));
     }
-    configs::check_topic(state, &request.configs)?;
+    configs::check_topic(state, &request.name, &request.configs)?;
     let assignments = validate_or_place_assignments(state, request)?;
     check_assignment_json_size(
         &request.name,
@@ -68,7 +68,7 @@ pub(super) fn create(state: CommandContext<'_>, request: &CreateTopic) -> Comman
     Ok(records)
 }
 
-/// Deletes a topic, its partitions and its configuration.
+/// Deletes a topic, its partitions, its configuration and its tiers.
 pub(super) fn delete(state: CommandContext<'_>, topic: &TopicSelector) -> CommandResult {
     if !state.defaults.delete_topic_enable {
         return Err(ControlError::PolicyViolation(super::DELETION_DISABLED.into()));
@@ -83,7 +83,8 @@ pub(super) fn delete(state: CommandContext<'_>, topic: &TopicSelector) -> Comman
         }
     };
     let former = state.image.former_mirror_record(&name);
-    Ok(former.into_iter().chain([Record::TopicRemoved(name)]).collect())
+    let tiers = tier::deletions(state.image.tiers_of(state.image.topics[&name].id));
+    Ok(former.into_iter().chain(tiers).chain([Record::TopicRemoved(name)]).collect())
 }
 
 /// Adds partitions to a topic, `count` being the new total.

@@ -141,6 +141,7 @@ api_keys! {
     32002 JanusEventHistory i16::MAX;
     32003 JanusBackup i16::MAX;
     32004 JanusMirror i16::MAX;
+    32005 JanusTier i16::MAX;
 }
 
 impl ApiKey {
@@ -154,6 +155,7 @@ impl ApiKey {
                 | Self::JanusEventHistory
                 | Self::JanusBackup
                 | Self::JanusMirror
+                | Self::JanusTier
         )
     }
 

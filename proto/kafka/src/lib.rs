@@ -17,6 +17,7 @@
 //! What this crate does not do: it neither looks into record batches nor opens sockets, and it has
 //! no streams groups or controller RPCs. Unknown tagged fields are not kept.
 
+mod json;
 pub mod messages;
 
 mod api;

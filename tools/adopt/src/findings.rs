@@ -226,15 +226,18 @@ impl Findings {
             }
             _ => return,
         };
+        let is_tiered = key == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true");
         let definition = topic_key(key).or(known_key(key));
         if definition.is_some_and(|it| it.is_sensitive()) {
             self.blockers.push(format!(
                 "{owner} has the dynamic password {key}, which Janus cannot use; move it into the broker's file"
             ));
-        } else if key == "remote.storage.enable"
-            && value.trim().eq_ignore_ascii_case("true")
-            && !self.accepts_loss_of_remote_records
-        {
+        } else if is_tiered && self.accepts_loss_of_remote_records {
+            self.warnings.push(format!(
+                "{owner}: {key} will be ignored until the brokers have janus.remote.url, and Janus \
+                 does not read Kafka's remote tier"
+            ));
+        } else if is_tiered {
             self.blockers.push(format!(
                 "{owner} uses tiered storage, so the records that are only in the remote tier would \
                  be lost; copy them with a client, and turn off {key} with Kafka"

@@ -59,7 +59,7 @@ pub(crate) fn restore_log(
         }
     }
     log.close().map_err(failed(&path))?;
-    let (start_offset, end_offset) = (log.log_start_offset(), log.log_end_offset());
+    let (start_offset, end_offset) = (log.local_start_offset(), log.log_end_offset());
     Ok(RestoredLog { start_offset, end_offset, ..restored })
 }
 
@@ -95,7 +95,7 @@ fn append_copy(
             Some(Item::Batch(..)) => {}
         }
     }
-    if choice.start_offset > log.log_start_offset() {
+    if choice.start_offset > log.local_start_offset() {
         log.advance_log_start_offset(choice.start_offset, RemovalReason::BelowLogStart)
             .map_err(failed(path))?;
     }

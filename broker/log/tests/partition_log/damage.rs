@@ -153,7 +153,7 @@ fn an_active_segment_without_a_live_record_is_deleted() {
     fixture.log.advance_log_start_offset(3, RemovalReason::DeleteRecords).unwrap();
     assert_eq!(fixture.log.delete_old_segments(0, 3).unwrap().segments, 1);
     let log = fixture.reopen_clean();
-    assert_eq!((log.size_bytes(), log.log_start_offset(), log.log_end_offset()), (0, 3, 3));
+    assert_eq!((log.size_bytes(), log.local_start_offset(), log.log_end_offset()), (0, 3, 3));
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn number(fields: &BTreeMap<&str, &str>, name: &str) -> i64 {
 
 fn all_batches(log: &Log) -> Vec<(BatchHeader, Bytes)> {
     let mut found = Vec::new();
-    let mut from = log.log_start_offset();
+    let mut from = log.local_start_offset();
     while from < log.log_end_offset() {
         let read = log.plan_read(from, 1 << 20, log.log_end_offset(), true).expect("plan");
         for chunk in read.execute().expect("read") {

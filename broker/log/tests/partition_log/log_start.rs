@@ -29,7 +29,7 @@ fn missing_segments_do_not_advance_the_start_offset_of_a_replicated_log() {
         ..replicated
     });
     assert_eq!(
-        (log.log_start_offset(), log.first_corrupt_offset(), log.log_end_offset()),
+        (log.local_start_offset(), log.first_corrupt_offset(), log.log_end_offset()),
         (0, Some(0), end)
     );
 }
@@ -42,7 +42,7 @@ fn the_summary_of_a_closed_log_starts_where_the_opened_log_does() {
         let end = fixture.log.flush().expect("flush");
         let summary = LogSummary::read(&fixture.directory).expect("read");
         let log = fixture.open(unclean_recovery(end));
-        assert_eq!((summary.start_offset, log.log_start_offset()), (2, 2));
+        assert_eq!((summary.start_offset, log.local_start_offset()), (2, 2));
     }
 }
 
@@ -59,7 +59,7 @@ fn a_wrong_log_start_checkpoint_deletes_nothing() {
             clean_shutdown: true,
             ..unclean_recovery(end)
         });
-        assert_eq!((log.log_start_offset(), log.log_end_offset()), (2, end));
+        assert_eq!((log.local_start_offset(), log.log_end_offset()), (2, end));
     }
 }
 
@@ -73,13 +73,13 @@ fn a_wrong_start_of_the_first_leader_epoch_deletes_nothing() {
             ..unclean_recovery(fixture.log.flush().expect("flush"))
         };
         let epochs = fixture.log.leader_epochs().to_vec();
-        assert_eq!(fixture.open(recovery).log_start_offset(), start);
+        assert_eq!(fixture.open(recovery).local_start_offset(), start);
 
         let path = fixture.directory.join("leader-epoch-checkpoint");
         let text = fs::read_to_string(&path).expect("read");
         fs::write(&path, text.replace(&format!("\n0 {start}\n"), "\n0 8\n")).expect("write");
         let log = fixture.open(recovery);
-        assert_eq!((log.log_start_offset(), log.leader_epochs()), (start, &*epochs));
+        assert_eq!((log.local_start_offset(), log.leader_epochs()), (start, &*epochs));
     }
 }
 
@@ -104,7 +104,7 @@ fn a_follower_adopts_the_leaders_retention_as_far_as_its_own_agrees() {
         fixture.log.follow_leader_retention(to, 40_000).unwrap();
         let log = fixture.reopen_clean();
         let expected = if to <= 15 { to } else { 0 };
-        assert_eq!((log.log_start_offset(), log.ordered_start_offset()), (expected, 0), "{to}");
+        assert_eq!((log.local_start_offset(), log.ordered_start_offset()), (expected, 0), "{to}");
     }
 }
 
@@ -114,7 +114,7 @@ fn an_ordered_deletion_stays_known_after_retention_and_a_restart() {
     assert_eq!(fixture.log.delete_old_segments(40_000, 30).unwrap().segments, 2);
     fixture.log.advance_log_start_offset(7, RemovalReason::DeleteRecords).unwrap();
     let log = fixture.reopen_unclean(0);
-    assert_eq!((log.log_start_offset(), log.ordered_start_offset()), (20, 7));
+    assert_eq!((log.local_start_offset(), log.ordered_start_offset()), (20, 7));
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn an_ordered_deletion_does_not_need_the_leader_epochs_or_a_checkpoint() {
     fixture.log.advance_log_start_offset(30, RemovalReason::DeleteRecords).unwrap();
     (0..2).for_each(|_| _ = fixture.reopen_clean());
     fs::write(fixture.directory.join("leader-epoch-checkpoint"), "0\n0\n").unwrap();
-    assert_eq!(fixture.open(unclean_recovery(0)).log_start_offset(), 30);
+    assert_eq!(fixture.open(unclean_recovery(0)).local_start_offset(), 30);
 }
 
 #[test]
@@ -135,7 +135,7 @@ fn batches_that_predate_leader_epochs_do_not_count_as_deleted() {
     let replicated = RecoveryOptions { replicated: true, ..unclean_recovery(4) };
     for _ in 0..2 {
         fixture.log.close().unwrap();
-        assert_eq!(fixture.open(replicated).log_start_offset(), 0);
+        assert_eq!(fixture.open(replicated).local_start_offset(), 0);
     }
 }
 

@@ -228,7 +228,7 @@ impl Model {
             Step::DeleteOld => {
                 let removed = self.fixture.log.delete_old_segments(0, self.end).expect("delete");
                 removed.unlink().expect("unlink");
-                let start = self.fixture.log.log_start_offset();
+                let start = self.fixture.log.local_start_offset();
                 assert!(start >= self.start);
                 self.start = start;
                 let size = self.fixture.log.size_bytes();
@@ -266,7 +266,7 @@ impl Model {
         assert_eq!(self.fixture.log.log_end_offset(), self.end);
         // Adjust the model's start offset: a reopened log may start at its first batch if the
         // offsets before that batch were never used.
-        let begin = self.fixture.log.log_start_offset();
+        let begin = self.fixture.log.local_start_offset();
         let mut visible = self.batches.iter().filter(|batch| batch.last_offset >= self.start);
         if begin > self.start && visible.all(|batch| batch.base_offset >= begin) {
             self.start = begin;

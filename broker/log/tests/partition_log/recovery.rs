@@ -49,7 +49,7 @@ pub(crate) fn unclean_recovery(recovery_point: i64) -> RecoveryOptions {
 
 /// Reads to the log end or the first error, and asserts that every returned batch has a valid CRC.
 fn read_valid_batches(log: &Log) -> Result<(), ReadError> {
-    let mut from = log.log_start_offset();
+    let mut from = log.local_start_offset();
     while from < log.log_end_offset() {
         let chunks = log.plan_read(from, 400, log.log_end_offset(), true)?.execute()?;
         let before = from;
@@ -319,7 +319,7 @@ fn epochs_lost_in_a_power_failure_are_all_rebuilt() {
     let recovery_point = fixture.log.flush().expect("flush");
     fs::write(fixture.directory.join("leader-epoch-checkpoint"), "").expect("write");
     assert_eq!(fixture.open(unclean_recovery(recovery_point)).leader_epochs(), expected);
-    assert_eq!(fixture.reopen_clean().log_start_offset(), 0);
+    assert_eq!(fixture.reopen_clean().local_start_offset(), 0);
 }
 
 #[test]
@@ -609,7 +609,7 @@ fn an_irreplaceable_log_with_missing_files_keeps_its_end_offset() {
 
     fs::remove_dir_all(&fixture.directory).expect("remove");
     let log = fixture.open(only);
-    assert_eq!((log.log_start_offset(), log.log_end_offset()), (end, end));
+    assert_eq!((log.local_start_offset(), log.log_end_offset()), (end, end));
 }
 
 /// A background flush captures the leader epochs when it is planned. If the log writes newer epochs

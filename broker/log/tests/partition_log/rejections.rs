@@ -199,7 +199,7 @@ fn a_follower_rejects_overlapping_and_corrupt_batches() {
     // whole batch when its own log start offset is inside one.
     fixture.log.truncate_fully_and_start_at(11, RemovalReason::LeaderLogStart).expect("truncate");
     fixture.log.append_as_follower(at(10), 0).expect("append");
-    assert_eq!((fixture.log.log_start_offset(), fixture.log.log_end_offset()), (10, 12));
+    assert_eq!((fixture.log.local_start_offset(), fixture.log.log_end_offset()), (10, 12));
 }
 
 #[test]

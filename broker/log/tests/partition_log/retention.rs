@@ -30,7 +30,7 @@ fn segments_expire_by_their_largest_timestamp() {
     let mut fixture = ten_segments(LogConfig { retention_ms: 5000, ..LogConfig::KAFKA });
     let removed = fixture.log.delete_old_segments(8500, 20).expect("delete");
     assert_eq!(removed.segments, 4);
-    assert_eq!(fixture.log.log_start_offset(), 8);
+    assert_eq!(fixture.log.local_start_offset(), 8);
     assert_eq!(fixture.log.leader_epochs()[0].start_offset, 8);
     assert!(matches!(
         fixture.log.plan_read(7, 1, 20, true),
@@ -81,13 +81,13 @@ fn record_timestamps_override_a_wrong_max_timestamp() {
 fn a_fully_expired_log_becomes_empty_and_keeps_its_end_offset() {
     let mut fixture = ten_segments(LogConfig { retention_ms: 5000, ..LogConfig::KAFKA });
     fixture.log.delete_old_segments(1 << 40, 20).expect("delete");
-    assert_eq!((fixture.log.log_start_offset(), fixture.log.log_end_offset()), (20, 20));
+    assert_eq!((fixture.log.local_start_offset(), fixture.log.log_end_offset()), (20, 20));
     assert_eq!(
         fixture.log.append_as_leader(produced_batch(1), 10, 0).expect("append").base_offset,
         20
     );
     let reopened = fixture.reopen_clean();
-    assert_eq!((reopened.log_start_offset(), reopened.log_end_offset()), (20, 21));
+    assert_eq!((reopened.local_start_offset(), reopened.log_end_offset()), (20, 21));
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn retention_on_a_full_disk_deletes_all_expired_segments_but_the_last() {
 fn nothing_at_or_above_the_high_watermark_is_deleted() {
     let mut fixture = ten_segments(LogConfig { retention_ms: 0, ..LogConfig::KAFKA });
     fixture.log.delete_old_segments(1 << 40, 7).expect("delete");
-    assert_eq!(fixture.log.log_start_offset(), 6);
+    assert_eq!(fixture.log.local_start_offset(), 6);
 }
 
 #[test]
@@ -132,10 +132,10 @@ fn delete_records_removes_segments_of_a_compacted_log() {
         "never back"
     );
     assert_eq!(fixture.log.delete_old_segments(0, 20).expect("delete").segments, 4);
-    assert_eq!(fixture.log.log_start_offset(), 9, "inside a segment");
+    assert_eq!(fixture.log.local_start_offset(), 9, "inside a segment");
     assert_eq!(read_all(&fixture.log)[0].offset, 8, "whole batches only");
     let reopened = fixture.reopen_clean();
-    assert_eq!(reopened.log_start_offset(), 9);
+    assert_eq!(reopened.local_start_offset(), 9);
 }
 
 #[test]
@@ -203,6 +203,6 @@ fn the_log_start_offset_survives_a_crash_before_the_next_checkpoint() {
     );
     // Simulate a crash while the checkpointed log start offset is still 0.
     let reopened = fixture.open(RecoveryOptions::default());
-    assert_eq!((reopened.log_start_offset(), reopened.log_end_offset()), (7, 20));
+    assert_eq!((reopened.local_start_offset(), reopened.log_end_offset()), (7, 20));
     assert_eq!(reopened.leader_epochs()[0].start_offset, 7);
 }

@@ -61,7 +61,7 @@ impl Fixture {
 
     pub(crate) fn reopen_clean(&mut self) -> &mut Log {
         self.log.close().expect("close");
-        let log_start_offset = self.log.log_start_offset();
+        let log_start_offset = self.log.local_start_offset();
         self.open(RecoveryOptions {
             recovery_point: 0,
             log_start_offset,
@@ -71,7 +71,7 @@ impl Fixture {
     }
 
     pub(crate) fn reopen_unclean(&mut self, recovery_point: i64) -> &mut Log {
-        let log_start_offset = self.log.log_start_offset();
+        let log_start_offset = self.log.local_start_offset();
         self.open(RecoveryOptions {
             recovery_point,
             log_start_offset,
@@ -142,7 +142,7 @@ pub(crate) fn headers(chunks: &[Bytes]) -> Vec<BatchHeader> {
 /// Every record of a log, read in small fetches.
 pub(crate) fn read_all(log: &Log) -> Vec<Record> {
     let mut records = Vec::new();
-    let mut from = log.log_start_offset();
+    let mut from = log.local_start_offset();
     loop {
         let read = log.plan_read(from, 300, log.log_end_offset(), true).expect("plan");
         let chunks = read.execute().expect("read");
@@ -197,7 +197,7 @@ pub(crate) fn read_committed(log: &Log, mut from: i64, high_watermark: i64) -> V
 }
 
 pub(crate) fn committed_offsets(log: &Log) -> Vec<i64> {
-    read_committed(log, log.log_start_offset(), log.log_end_offset())
+    read_committed(log, log.local_start_offset(), log.log_end_offset())
         .iter()
         .map(|it| it.offset)
         .collect()

@@ -46,7 +46,7 @@ fn log_with_every_file() -> Fixture {
 /// Everything that clients and other replicas can learn from a log.
 fn observe(log: &mut Log) -> impl PartialEq + use<> {
     let epoch_ends = Vec::from_iter((0..14).map(|it| log.end_offset_for_epoch(it).unwrap()));
-    let (start, end) = (log.log_start_offset(), log.log_end_offset());
+    let (start, end) = (log.local_start_offset(), log.log_end_offset());
     if log.segments_with_unverified_aborts(start).next().is_some() {
         find_corrupt_ranges(log);
     }

@@ -9,6 +9,7 @@ use kafka::messages::*;
 use mirror_protocol::{Failure, MirrorRequest, MirrorResponse};
 use security::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
 use strays::{StraysRequest, StraysResponse};
+use tier_protocol::{TierRequest, TierResponse};
 
 use super::{
     Authorize, AuthorizeResult, RequestAuthorizer, allow_or_deny_request, error_message,
@@ -204,6 +205,17 @@ impl Authorize for StraysRequest {
                 "this requires the {operation} permission on the cluster ({error})"
             )),
             ..StraysResponse::default()
+        })
+    }
+}
+
+impl Authorize for TierRequest {
+    fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<TierResponse> {
+        // The others read the whole bucket, or change it.
+        let operation = if *self == Self::Status { Describe } else { Alter };
+        allow_or_deny_request(gate.check_cluster(operation), |error| TierResponse::Failed {
+            error_code: error.code(),
+            message: format!("this requires the {operation} permission on the cluster ({error})"),
         })
     }
 }

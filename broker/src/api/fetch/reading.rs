@@ -35,6 +35,8 @@ pub(super) struct CollectedResponses {
     pub(super) partitions: Vec<(u32, PartitionData)>,
     /// When the replication throttle allows a throttled partition to be read again.
     pub(super) throttled_until: Option<Instant>,
+    /// Whether a partition has had to wait for a download from the tier.
+    has_download: bool,
     bytes: usize,
     /// Whether to respond at once, for example after an error, a diverging epoch or a redirect.
     is_urgent: bool,
@@ -43,6 +45,11 @@ pub(super) struct CollectedResponses {
 }
 
 impl CollectedResponses {
+    /// Whether the response would be empty only because a download has not ended.
+    pub(super) fn awaits_download(&self) -> bool {
+        self.has_download && self.bytes == 0 && !self.is_urgent
+    }
+
     /// Whether to respond now: the response is urgent, has `min_bytes`, or could not hold all
     /// available records. In the last case, later appends would not make it larger.
     pub(super) fn is_enough(&self, min_bytes: usize, reader: Reader) -> bool {
@@ -103,7 +110,13 @@ impl PartitionReader<'_> {
             let Some(entry) = session.partitions.entry(index) else { continue };
             let allowance = self.allowance(entry, bytes_max, collected);
             let mut data = empty_partition_data(entry.key.partition);
-            let outcome = match self.plan_read(gate.as_ref(), entry, allowance, &mut data) {
+            let outcome = match self.plan_read(
+                gate.as_ref(),
+                entry,
+                allowance,
+                &mut data,
+                &mut collected.has_download,
+            ) {
                 Err(outcome) => outcome,
                 Ok((read, has_more)) => {
                     let records = match read.execute_if_in_memory() {
@@ -163,6 +176,7 @@ impl PartitionReader<'_> {
         entry: &mut SessionPartition,
         allowance: Allowance,
         data: &mut PartitionData,
+        has_download: &mut bool,
     ) -> Result<PlannedRecords, ReadOutcome> {
         let SessionKey { topic, topic_id, .. } = &entry.key;
         if let Some(Err(denial)) =
@@ -172,7 +186,10 @@ impl PartitionReader<'_> {
             return Err(ReadOutcome::Served);
         }
         match self.fetch_from_replica(entry, allowance) {
-            Ok(fetched) => self.fill_offsets(entry, data, fetched),
+            Ok(fetched) => {
+                *has_download |= fetched.awaits_download;
+                self.fill_offsets(entry, data, fetched)
+            }
             Err(error) => {
                 self.fill_error(entry, data, error);
                 // Drop the cached replica, so that the next fetch looks it up again.
@@ -246,14 +263,20 @@ impl PartitionReader<'_> {
             data.log_start_offset = offsets.log_start_offset;
             data.high_watermark = offsets.high_watermark;
             let start = hosted.partition.log_start_for_followers();
-            let fields = start.map(|it| self.set_log_start(data, it));
+            let fields = start.map(|it| self.set_log_start(data, it, offsets.log_start_offset));
             fields.unwrap_or_default().write(data);
         }
     }
 
     /// Also returns what only a follower is told about the log start offset.
-    fn set_log_start(&self, response: &mut PartitionData, start: LeaderLogStart) -> LeaderFields {
-        response.log_start_offset = start.offset;
+    fn set_log_start(
+        &self,
+        response: &mut PartitionData,
+        start: LeaderLogStart,
+        for_consumers: i64,
+    ) -> LeaderFields {
+        response.log_start_offset =
+            if self.reader.is_follower() { start.offset } else { for_consumers };
         let is_understood = self.reader.is_follower() && self.context.version >= COMPACTION_VERSION;
         LeaderFields {
             ordered_offset: is_understood.then_some(start.ordered),
@@ -278,9 +301,12 @@ impl PartitionReader<'_> {
             confirmation: fetched
                 .confirmed_epoch
                 .map(|leader_epoch| LeaderIdAndEpoch { leader_id, leader_epoch }),
-            ..self.set_log_start(response, fetched.log_start)
+            ..self.set_log_start(response, fetched.log_start, fetched.log_start_offset)
         };
         fields.write(response);
+        if let Some(snapshot) = fetched.producer_snapshot {
+            response.producer_snapshot = snapshot;
+        }
         if let Some((epoch, end_offset)) = fetched.diverging {
             response.diverging_epoch = EpochEndOffset { epoch, end_offset };
             if matches!(self.reader, Reader::Client { .. }) {

@@ -20,7 +20,7 @@ impl Partition {
         let is_committed = end_offset <= state.replica.high_watermark();
         let Some(log) = state.log.as_mut().filter(|_| is_current) else { return Verdict::NotYet };
         let (log_start_offset, ordered_start_offset, size_bytes) =
-            (log.log_start_offset(), log.ordered_start_offset(), log.size_bytes());
+            (log.local_start_offset(), log.ordered_start_offset(), log.size_bytes());
         let verified = |is_compared| match is_committed {
             true => Verdict::Verified {
                 up_to: end_offset,

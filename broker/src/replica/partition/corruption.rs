@@ -262,6 +262,20 @@ impl Partition {
         count
     }
 
+    /// The end of the corrupt range at `offset`, if every replica has answered that it lacks it.
+    pub(crate) fn lost_range_end(&self, offset: i64) -> Option<i64> {
+        let State { log: Some(log), corruption, .. } = &*self.lock_keeping_idle() else {
+            return None;
+        };
+        let is_lost =
+            |it: &&CorruptRange| corruption.without_other_copy.contains(&it.offsets.start);
+        corruption
+            .ranges(log)
+            .filter(is_lost)
+            .find(|it| it.offsets.contains(&offset))
+            .map(|it| it.offsets.end)
+    }
+
     pub fn corrupt_ranges(&self) -> Vec<CorruptRange> {
         let state = self.lock_keeping_idle();
         state.log.iter().flat_map(|log| state.corruption.ranges(log)).cloned().collect()

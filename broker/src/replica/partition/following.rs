@@ -63,14 +63,17 @@ impl Partition {
     pub fn append_fetched(
         self: &Arc<Self>,
         leader_epoch: i32,
-        batches: Bytes,
+        (batches, producer_snapshot): (Bytes, &[u8]),
         is_purge_reported: bool,
-        leader_high_watermark: i64,
         leader_start: LeaderLogStart,
         now_ms: i64,
     ) -> Result<FollowerLogStart, ReplicaError> {
         let mut state = self.lock_and_clear_idle();
         self.reconcile_with_leader_log_start(&mut state, leader_epoch, leader_start, &batches)?;
+        if (state.tiering.is_some() || !producer_snapshot.is_empty()) && !batches.is_empty() {
+            self.prepare_for_fetched(&mut state, producer_snapshot)?;
+        }
+        let leader_high_watermark = leader_start.high_watermark;
         let State { log, replica, .. } = &mut *state;
         let log = log.as_mut().ok_or_else(offline_error)?;
         let appended = self.append_as_follower(log, batches, is_purge_reported, now_ms);

@@ -6,7 +6,7 @@
 //! whose last batch predates the recovery first fetches that batch again and compares it.
 
 use metadata::recovery::EPOCHS_SKIPPED;
-use partition_log::RemovalReason;
+use partition_log::{Log, RemovalReason};
 use records::{BatchHeader, batches};
 
 use super::Partition;
@@ -61,6 +61,13 @@ impl Partition {
         let read = self.read_log(|log, _| log.plan_read(offset, 1, log.log_end_offset(), true))?;
         first_header(self.disks.run_offloading_if_slow(|| read.ok()?.execute().ok())?.first()?)
     }
+}
+
+/// Like [`Partition::batch_at`], for a caller that holds the lock. Blocks.
+pub(super) fn batch_at(log: &Log, offset: i64) -> Option<BatchHeader> {
+    first_header(
+        log.plan_read(offset, 1, log.log_end_offset(), true).ok()?.execute().ok()?.first()?,
+    )
 }
 
 fn first_header(record_set: &[u8]) -> Option<BatchHeader> {

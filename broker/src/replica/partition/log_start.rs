@@ -31,18 +31,22 @@ impl LeaderLogStart {
     }
 
     pub(super) fn of(log: &Log, high_watermark: i64) -> Self {
-        Self { offset: log.log_start_offset(), ordered: log.ordered_start_offset(), high_watermark }
+        Self {
+            offset: log.local_start_offset(),
+            ordered: log.ordered_start_offset(),
+            high_watermark,
+        }
     }
 }
 
 impl State {
     /// The first offset that this replica serves in its current role.
     pub(super) fn visible_start_offset(&self) -> i64 {
-        self.log.as_ref().map_or(0, Log::log_start_offset).max(self.leader_log_start_offset)
+        self.log.as_ref().map_or(0, Log::local_start_offset).max(self.leader_log_start_offset)
     }
 
     pub(super) fn follower_log_start(&self) -> FollowerLogStart {
-        let offset = self.log.as_ref().map_or(0, Log::log_start_offset);
+        let offset = self.log.as_ref().map_or(0, Log::local_start_offset);
         FollowerLogStart { offset, hides_records: offset < self.leader_log_start_offset }
     }
 
@@ -53,7 +57,13 @@ impl State {
             Role::Leader(leader) => leader.latest_log_start().map(|(id, it)| (Some(id), it))?,
             _ => (None, self.leader_log_start_offset),
         };
-        (self.log.as_ref()?.log_start_offset() < offset).then_some((broker, offset))
+        (self.log.as_ref()?.local_start_offset().max(self.tiered_end()) < offset)
+            .then_some((broker, offset))
+    }
+
+    /// Another replica that lacks the records below this offset has lost nothing.
+    fn tiered_end(&self) -> i64 {
+        self.tier().map_or(0, |it| it.end_offset)
     }
 
     /// Orders the deletion of the records below `offset` as the leader. Returns the log start offset.
@@ -69,7 +79,7 @@ impl State {
             advanced.map_err(|error| handle_log_error(disks, error.into()))?;
             self.replica.wake_readers(perform_effect);
         }
-        Ok(log.log_start_offset())
+        Ok(log.local_start_offset())
     }
 
     /// Applies the leader's ordered deletions to the committed records.
@@ -97,13 +107,17 @@ impl State {
 
     /// Deletes the records below the leader's log start offset if this log's retention agrees.
     pub(super) fn delete_hidden_if_expired(&mut self, now_ms: i64) -> Result<(), StorageError> {
+        // A tiered log has its local retention, and the tier's start.
+        if self.tier().is_some() {
+            return Ok(());
+        }
         let Some(log) = &mut self.log else { return Ok(()) };
         match log.follow_leader_retention(self.leader_log_start_offset, now_ms) {
             // The scrubber finds such a file. The log's own retention does not need it.
             Err(error) if error.is_unreadable_file() => {}
             followed => followed?,
         }
-        if log.log_start_offset() < self.leader_log_start_offset {
+        if log.local_start_offset() < self.leader_log_start_offset {
             mutants::mark_reached(RecoveryPath::DeletionNotFollowed);
         }
         Ok(())
@@ -117,7 +131,7 @@ impl Partition {
             self.disks.handle_write_error(&error);
         }
         let end = std::mem::take(&mut state.leader_log_start_offset);
-        let start = state.visible_start_offset();
+        let start = state.visible_start_offset().max(state.tiered_end());
         if start < end && state.replica.leader_in_epoch(-1).is_ok() {
             tracing::warn!(
                 target: "janus_broker::replica::partition",
@@ -133,7 +147,7 @@ impl Partition {
     pub(crate) fn describe_records_missing_elsewhere(&self) -> Option<String> {
         let state = self.lock_keeping_idle();
         let ((broker, end), log) = (state.later_log_start()?, state.log.as_ref()?);
-        let (id, start) = (&self.id, log.log_start_offset());
+        let (id, start) = (&self.id, log.local_start_offset());
         let other = broker.map_or("the leader".into(), |it| format!("broker {it}"));
         (!log.is_expired_below(end, now_ms()).ok()?).then(|| {
             format!("{other} lacks offsets [{start}, {end}) of {id}, which have not expired here")
@@ -160,6 +174,9 @@ impl Partition {
         state: &mut State,
         leader: LeaderLogStart,
     ) -> Result<(), ReplicaError> {
+        if state.verified_tier().is_some_and(|it| state.is_covered_by(it, &self.disks)) {
+            return self.reset_log_to_leader_start(state, leader, RemovalReason::Tiered);
+        }
         let log = state.log.as_mut().ok_or_else(offline_error)?;
         let failed = |error: StorageError| handle_log_error(&self.disks, error.into());
         let end_offset = log.log_end_offset();

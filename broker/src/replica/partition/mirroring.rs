@@ -57,6 +57,9 @@ pub enum Copied {
 impl State {
     /// Fails unless clients may write. Completes a promotion first, if necessary.
     pub(super) fn check_clients_may_write(&mut self, disks: &Disks) -> Result<(), ReplicaError> {
+        if self.tiering.is_some() {
+            self.check_serves_as_leader(-1, disks)?;
+        }
         match self.mirroring {
             Mirroring::Local => Ok(()),
             Mirroring::Following | Mirroring::Stopped(_) => {

@@ -18,14 +18,18 @@ mod mirroring;
 mod reading;
 mod report;
 mod roles;
+mod searching;
 mod state;
+mod tier_reading;
+mod tiering;
 mod trace;
+mod uploading;
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use kafka::PartitionId;
-use metadata::{BrokerId, TopicPartition, Uuid};
+use metadata::{BrokerId, Tier, TopicPartition, Uuid};
 use partition_log::{
     AppendInfo, HighWatermarkSlot, Log, LogConfig, RemovalReason, RetentionResult, StorageError,
 };
@@ -39,6 +43,7 @@ pub use self::log_start::LeaderLogStart;
 pub use self::mirroring::Copied;
 pub use self::reading::{FetchResult, PartitionFetch, Reader};
 use self::state::{State, offline_error, perform_effect};
+pub use self::uploading::{LedTier, LogEnding};
 
 use super::duties::{Duty, DutyFlags};
 use super::waiting::ReaderSignal;
@@ -101,6 +106,8 @@ pub(crate) struct CheckpointUpdate {
 #[derive(Clone, Copy, Debug)]
 pub struct Offsets {
     pub log_start_offset: i64,
+    /// The records below it are only in the tier.
+    pub local_start_offset: i64,
     pub high_watermark: i64,
     pub last_stable_offset: i64,
     pub log_end_offset: i64,
@@ -279,6 +286,17 @@ impl Partition {
         self.read_log(LeaderLogStart::of)
     }
 
+    /// Like [`Self::offsets`], if this broker serves clients in `current_leader_epoch`. Also returns the
+    /// partition's tier.
+    pub fn leader_offsets(
+        &self,
+        current_leader_epoch: i32,
+    ) -> Result<(Offsets, Option<Arc<Tier>>), ReplicaError> {
+        let state = self.lock_keeping_idle();
+        state.check_serves_as_leader(current_leader_epoch, &self.disks)?;
+        Ok((state.offsets().ok_or_else(offline_error)?, state.tier().cloned()))
+    }
+
     pub fn offsets(&self) -> Result<Offsets, ReplicaError> {
         self.lock_keeping_idle().offsets().ok_or_else(offline_error)
     }
@@ -306,8 +324,8 @@ impl Partition {
         work: impl FnOnce(&mut Log, i64) -> T,
     ) -> Result<T, ReplicaError> {
         let mut guard = self.lock_and_clear_idle();
+        guard.check_serves_as_leader(current_leader_epoch, &self.disks)?;
         let State { log, replica, .. } = &mut *guard;
-        replica.leader_in_epoch(current_leader_epoch)?;
         Ok(work(log.as_mut().ok_or_else(offline_error)?, replica.high_watermark()))
     }
 
@@ -387,22 +405,25 @@ impl Partition {
             return None;
         }
         let mut guard = self.lock_and_clear_idle();
-        let log_start_offset = guard.log.as_ref()?.log_start_offset();
+        let log_start_offset = guard.log.as_ref()?.local_start_offset();
         guard.complete_promotion(&self.disks);
         let followed = guard.delete_hidden_if_expired(now_ms);
+        let tiered = guard.enforce_local_retention(&self.disks, now_ms);
         let State { log, replica, .. } = &mut *guard;
         let log = log.as_mut()?;
-        let removed =
-            followed.and_then(|()| log.delete_old_segments(now_ms, replica.high_watermark()));
+        let removed = tiered.unwrap_or_else(|| {
+            followed.and_then(|()| log.delete_old_segments(now_ms, replica.high_watermark()))
+        });
         log.expire_producers(now_ms);
-        if log.log_start_offset() != log_start_offset {
+        if log.local_start_offset() != log_start_offset {
             replica.wake_readers(perform_effect);
         }
         Some(removed)
     }
 
     /// Handles DeleteRecords: deletes the records below `offset` (-1 means the high watermark).
-    /// Returns the new log start offset.
+    /// Returns that offset. In a tiered partition it only checks it, because the leader deletes when the
+    /// metadata has the tier's new start.
     pub fn delete_records(&self, offset: i64) -> Result<i64, ReplicaError> {
         self.order_deletion(-1, offset, RemovalReason::DeleteRecords)
     }
@@ -426,7 +447,10 @@ impl Partition {
         if offset < 0 || offset > high_watermark {
             return Err(ReplicaError::OffsetOutOfRange);
         }
-        state.delete_below(&self.disks, offset, reason)
+        if state.tier().is_none() {
+            state.delete_below(&self.disks, offset, reason)?;
+        }
+        Ok(offset)
     }
 
     /// The smallest log start offset among the replicas on live brokers. Also re-enables
@@ -437,9 +461,9 @@ impl Partition {
         is_alive: impl Fn(BrokerId) -> bool,
     ) -> Result<i64, ReplicaError> {
         let mut guard = self.lock_and_clear_idle();
-        let State { log, replica, .. } = &mut *guard;
+        let log_start_offset = guard.offsets().ok_or_else(offline_error)?.log_start_offset;
+        let replica = &mut guard.replica;
         replica.rearm_subscription(subscription);
-        let log_start_offset = log.as_ref().ok_or_else(offline_error)?.log_start_offset();
         Ok(replica.leader_in_epoch(-1)?.low_watermark(log_start_offset, is_alive))
     }
 

@@ -1,5 +1,8 @@
 //! Log reads by consumers, followers and coordinators, each limited to the offsets that it may see.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use metadata::BrokerId;
 use mutants::Mutant;
 use partition_log::{AbortLookup, Log, PlannedRead, ReadError};
@@ -49,7 +52,10 @@ pub struct PartitionFetch {
 pub struct FetchResult {
     pub high_watermark: i64,
     pub last_stable_offset: i64,
+    /// The start of the local log, which is all that a follower copies.
     pub log_start: LeaderLogStart,
+    /// The first offset that a consumer can read.
+    pub log_start_offset: i64,
     /// If the reader's log has diverged: the largest common epoch and its end offset.
     pub diverging: Option<(i32, i64)>,
     pub data: Option<PlannedRead>,
@@ -68,6 +74,10 @@ pub struct FetchResult {
     pub may_join_isr: bool,
     /// The leader epoch, if the follower has the whole log and must record that (`in_sync`).
     pub confirmed_epoch: Option<i32>,
+    /// Whether the records are in the tier, and the reader is woken once they are downloaded.
+    pub awaits_download: bool,
+    /// The producer state at the fetch offset, for a follower whose log is empty and follows the tier.
+    pub producer_snapshot: Option<Bytes>,
 }
 
 impl Partition {
@@ -77,7 +87,7 @@ impl Partition {
     /// Re-enables notifications for the reader's `subscription`, so that the next offset change
     /// wakes the reader again.
     pub fn fetch(
-        &self,
+        self: &Arc<Self>,
         fetch: &PartitionFetch,
         subscription: Option<usize>,
         now_ms: i64,
@@ -87,6 +97,10 @@ impl Partition {
             state.replica.rearm_subscription(key);
         }
         let on_follower = state.check_fetch_and_is_follower_read(fetch)?;
+        if !fetch.reader.is_follower() {
+            let allowed = state.check_tier_allows_clients(&self.disks);
+            allowed.map_err(|error| if on_follower { ReplicaError::NotLeader } else { error })?;
+        }
         let diverging = diverging_epoch(state.log.as_mut().ok_or_else(offline_error)?, fetch)?;
         let (log, high_watermark) =
             (state.log.as_ref().ok_or_else(offline_error)?, state.replica.high_watermark());
@@ -97,17 +111,25 @@ impl Partition {
                 offset: state.visible_start_offset(),
                 ..LeaderLogStart::of(log, high_watermark)
             },
+            log_start_offset: state.log_start_offset(),
             diverging,
             ..FetchResult::default()
         };
+        if state.tier().is_none() {
+            fetched.log_start_offset = fetched.log_start.offset;
+        }
         if fetched.diverging.is_some() {
             return Ok(fetched);
+        }
+        let tiered = fetched.log_start_offset..fetched.log_start.offset;
+        if tiered.contains(&fetch.offset) && !fetch.reader.is_follower() {
+            return self.fetch_from_tier(&state, fetch, fetched);
         }
         let read_committed = fetch.reader.reads_committed();
         if read_committed && let Err(error) = state.check_transaction_state_complete(&self.disks) {
             return Err(if on_follower { ReplicaError::NotLeader } else { error });
         }
-        if read_committed && (log.log_start_offset()..high_watermark).contains(&fetch.offset) {
+        if read_committed && (log.local_start_offset()..high_watermark).contains(&fetch.offset) {
             let unverified = Vec::from_iter(log.segments_with_unverified_aborts(fetch.offset));
             if !unverified.is_empty() {
                 // Let the fetch wait. The end of each scan wakes it.
@@ -144,6 +166,13 @@ impl Partition {
                 .as_ref()
                 .filter(|it| it.may_have_gaps())
                 .map(|it| it.compaction_offsets().purged);
+            if fetch.log_start.offset == fetch.offset
+                && fetched.log_start_offset < fetch.offset
+                && fetched.has_more
+            {
+                fetched.producer_snapshot =
+                    self.producer_snapshot_if_tiered(&state, fetch.offset)?;
+            }
             let leader = state.replica.leader_in_epoch(-1)?;
             // Reject the fetch of a follower whose replica is marked offline, so that it retries.
             // Otherwise its fetch offset would be ignored now, and an incremental fetch session

@@ -23,14 +23,14 @@ impl Partition {
         let end = log.log_end_offset();
         let epoch_before = |offset| log.leader_epochs().iter().rfind(|it| it.start_offset < offset);
         let up_to = |offset: i64| LogEnd {
-            epoch: (log.log_start_offset() < offset)
+            epoch: (log.local_start_offset() < offset)
                 .then(|| epoch_before(offset).map_or(-1, |it| it.epoch)),
             offset,
         };
         // An epoch in which this replica was the leader but appended nothing counts only if the
         // in-sync record has it.
         let record = state.in_sync_record();
-        let in_sync = record.epoch.filter(|it| it.end_offset >= log.log_start_offset());
+        let in_sync = record.epoch.filter(|it| it.end_offset >= log.local_start_offset());
         let in_sync =
             in_sync.map(|it| LogEnd { epoch: Some(it.leader_epoch), offset: it.end_offset });
         let later = in_sync.filter(|it| *it > up_to(end));
@@ -40,7 +40,7 @@ impl Partition {
         let last_epoch = last_epoch.filter(|_| state.awaits_log_ends);
         Some(LogState::Open(OpenLogState {
             leader_epoch: state.replica.leader_epoch().max(last_epoch.unwrap_or(-1)),
-            start_offset: log.log_start_offset(),
+            start_offset: log.local_start_offset(),
             end: later.unwrap_or(up_to(end)),
             epoch_start_offset: later
                 .map_or(epoch_before(end).map_or(end, |it| it.start_offset), |it| it.offset),

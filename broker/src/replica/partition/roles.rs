@@ -41,6 +41,9 @@ impl Partition {
         state.review_acknowledged(&self.disks, isr.is_some());
         state.update_flush_limit();
         state.complete_promotion(&self.disks);
+        if state.tiering.is_some() {
+            self.update_tier_duties(&state);
+        }
         self.request_flush_if_due(&mut state);
         self.flushed.notify_waiters();
         state.persist_and_propagate_high_watermark(&self.disks);
@@ -66,11 +69,14 @@ impl Partition {
         if let Err(error) = self.truncate_if_staged(state, partition) {
             tracing::error!("{}: cannot truncate the mirrored log: {error}", self.id);
         }
-        if let Err(error) = state.repeat_deletion(partition.states.log.deleted_below) {
+        if let Err(error) =
+            state.repeat_deletion(partition.states.log.deleted_below, RemovalReason::DeleteRecords)
+        {
             handle_log_error(&self.disks, error);
         }
+        let has_restarted = self.continue_tier(state, partition.leader_epoch);
         let commits_older_records = state.replica.high_watermark() < state.log_end_offset();
-        if state.is_level_5 && (commits_older_records || partition.recovering) {
+        if state.is_level_5 && (commits_older_records || has_restarted || partition.recovering) {
             state.record_in_sync_epoch(&self.disks, partition.leader_epoch);
         }
     }
@@ -118,8 +124,12 @@ impl Partition {
 }
 
 impl State {
-    /// Deletes the records below `offset`, if this log has missed that DeleteRecords request.
-    fn repeat_deletion(&mut self, offset: i64) -> Result<(), LogError> {
+    /// Deletes the records below `offset`, if this log has missed that order.
+    pub(super) fn repeat_deletion(
+        &mut self,
+        offset: i64,
+        reason: RemovalReason,
+    ) -> Result<(), LogError> {
         let Some(log) = self.log.as_mut().filter(|it| it.ordered_start_offset() < offset) else {
             return Ok(());
         };
@@ -127,10 +137,10 @@ impl State {
             return Ok(());
         }
         if log.log_end_offset() < offset {
-            log.truncate_fully_and_start_at(offset, RemovalReason::DeleteRecords)?;
+            log.truncate_fully_and_start_at(offset, reason)?;
         }
         self.replica.on_log_reset(self.replica.high_watermark().max(offset));
-        log.advance_log_start_offset(offset, RemovalReason::DeleteRecords)?;
+        log.advance_log_start_offset(offset, reason)?;
         Ok(())
     }
 }

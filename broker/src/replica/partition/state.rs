@@ -8,6 +8,7 @@ use replica_state::{FollowerHalt, FollowerLog, Replica, TruncationGuard, WaiterN
 use super::corruption::CorruptionState;
 use super::mirroring::Mirroring;
 use super::roles::IsrSize;
+use super::tiering::Tiering;
 use super::trace::FirstCommitTrace;
 use super::{AckCondition, LeaderAppended, Offsets};
 use crate::replica::waiting::{ProduceCompletion, ReaderSignal};
@@ -51,6 +52,7 @@ pub(super) struct State {
     /// Whether the current leader epoch began at `janus.version` 5 or later.
     pub(super) is_level_5: bool,
     pub(super) mirroring: Mirroring,
+    pub(super) tiering: Option<Box<Tiering>>,
     pub(super) trace: Option<Box<FirstCommitTrace>>,
 }
 
@@ -69,7 +71,7 @@ pub(super) fn perform_effect(
 
 impl State {
     pub(super) fn new(log: Log, high_watermark: i64, min_isr: usize) -> Self {
-        let high_watermark = high_watermark.clamp(log.log_start_offset(), log.log_end_offset());
+        let high_watermark = high_watermark.clamp(log.local_start_offset(), log.log_end_offset());
         Self {
             replica: Replica::new(high_watermark, min_isr),
             leader_log_start_offset: 0,
@@ -88,6 +90,7 @@ impl State {
             is_new: false,
             is_level_5: false,
             mirroring: Mirroring::Local,
+            tiering: None,
             trace: None,
         }
     }
@@ -95,12 +98,22 @@ impl State {
     pub(super) fn follower_log(&self) -> Option<FollowerLog> {
         let log = self.log.as_ref()?;
         Some(FollowerLog {
-            start_offset: log.log_start_offset(),
+            start_offset: log.local_start_offset(),
             end_offset: log.log_end_offset(),
             high_watermark: self.replica.high_watermark(),
             last_epoch: log.epoch_of(log.log_end_offset() - 1),
             is_compacted: log.config().compact || log.cleaned_offset().is_some(),
         })
+    }
+
+    /// Fails unless this replica serves clients as the leader of `leader_epoch`, which may be -1.
+    pub(super) fn check_serves_as_leader(
+        &self,
+        leader_epoch: i32,
+        disks: &Disks,
+    ) -> Result<(), ReplicaError> {
+        self.replica.leader_in_epoch(leader_epoch)?;
+        self.check_tier_allows_clients(disks)
     }
 
     pub(super) fn missed_unclean_election(&self) -> bool {
@@ -131,7 +144,8 @@ impl State {
     pub(super) fn offsets(&self) -> Option<Offsets> {
         let log = self.log.as_ref()?;
         Some(Offsets {
-            log_start_offset: log.log_start_offset(),
+            log_start_offset: self.log_start_offset(),
+            local_start_offset: log.local_start_offset(),
             high_watermark: self.replica.high_watermark(),
             last_stable_offset: log.last_stable_offset(self.replica.high_watermark()),
             log_end_offset: log.log_end_offset(),
@@ -179,7 +193,7 @@ impl State {
         let appended =
             write(log, leader_epoch).map_err(|error| handle_append_error(disks, log, error))?;
         let required = appended.last_offset + 1;
-        let (log_start_offset, log_end_offset) = (log.log_start_offset(), log.log_end_offset());
+        let (log_end_offset, log_start_offset) = (log.log_end_offset(), self.log_start_offset());
         if let Some(trace) = &mut self.trace {
             trace.on_append(required);
         }

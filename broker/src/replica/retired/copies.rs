@@ -38,6 +38,8 @@ pub(super) struct Subject<'a> {
     pub(super) records: RetiredRecords,
     pub(super) partition: &'a metadata::Partition,
     pub(super) config: LogConfig,
+    /// The tier has the partition's records below this offset, so no replica needs them.
+    pub(super) tiered_end: i64,
     /// How many replicas must have verified the records.
     pub(super) required: usize,
 }
@@ -83,7 +85,7 @@ impl CopyFinder<'_> {
                     size_bytes,
                     ..
                 } => {
-                    let deleted = ordered_start_offset.max(expired_below);
+                    let deleted = ordered_start_offset.max(expired_below).max(subject.tiered_end);
                     let lacked = records.lacked_by(log_start_offset, deleted);
                     if records.is_same_log(is_compared)
                         && (lacked.is_empty() || subject.has_expired(lacked, size_bytes).await)

@@ -79,9 +79,9 @@ table! {
     /// Delay after startup before background log tasks first run.
     "log.initial.task.delay.ms": long = "30000", at_least(0), broker, internal, unused;
     /// Maximum size of a partition on local disk when tiered storage is enabled.
-    "log.local.retention.bytes": long = "-2", at_least(-2), broker, cluster_wide, unused;
+    "log.local.retention.bytes": long = "-2", at_least(-2), broker, cluster_wide;
     /// Retention time on local disk when tiered storage is enabled.
-    "log.local.retention.ms": long = "-2", at_least(-2), broker, cluster_wide, unused;
+    "log.local.retention.ms": long = "-2", at_least(-2), broker, cluster_wide;
     /// Maximum size of one record of a compressed batch, after decompression.
     "max.decompressed.message.bytes": int = "2147483639",
         between(1, 2_147_483_639), broker, cluster_wide;

@@ -2,7 +2,6 @@
 //!
 //! Names, types, defaults and checks are those of Kafka 4.4, the ZooKeeper keys those of 3.9.
 
-mod absent;
 mod authorization;
 mod bucket;
 mod controller;
@@ -16,6 +15,7 @@ mod retired;
 mod security;
 mod server;
 mod share;
+mod tiering;
 mod topic;
 mod transaction;
 
@@ -35,7 +35,7 @@ pub const SERVER: &[(&str, &[Key])] = &[
     ("Transactions", transaction::KEYS),
     ("Security", security::KEYS),
     ("Authorization", authorization::KEYS),
-    ("Tiered storage", absent::KEYS),
+    ("Tiered storage", tiering::KEYS),
     ("Removed keys", retired::KEYS),
 ];
 

@@ -48,11 +48,13 @@ table! {
     /// Replicas to throttle on the leader, as comma-separated partition:broker entries, or * for
     /// all.
     "leader.replication.throttled.replicas": list = "", throttled_replicas;
-    /// Maximum size of a partition on local disk when tiered storage is enabled.
+    /// Size of a tiered partition on local disk above which uploaded segments are deleted there. With
+    /// -2, retention.bytes applies.
     "local.retention.bytes": long = "-2",
-        at_least(-2), synonyms(&["log.local.retention.bytes"]), unused;
-    /// Retention time on local disk when tiered storage is enabled.
-    "local.retention.ms": long = "-2", at_least(-2), synonyms(&["log.local.retention.ms"]), unused;
+        at_least(-2), synonyms(&["log.local.retention.bytes"]);
+    /// Age at which the uploaded segments of a tiered partition are deleted from local disk. With -2,
+    /// retention.ms applies.
+    "local.retention.ms": long = "-2", at_least(-2), synonyms(&["log.local.retention.ms"]);
     /// Maximum time before a record becomes eligible for compaction.
     "max.compaction.lag.ms": long = "9223372036854775807",
         at_least(1), synonyms(&["log.cleaner.max.compaction.lag.ms"]);
@@ -82,17 +84,18 @@ table! {
     "min.insync.replicas": int = "1", at_least(1), synonyms(&["min.insync.replicas"]);
     /// Whether to preallocate disk space for new segments.
     "preallocate": boolean = "false", synonyms(&["log.preallocate"]), unused;
-    /// Size of the newer records after which a segment is copied to remote storage.
+    /// Size of the newer records after which a segment may be uploaded, even if it is younger than
+    /// remote.copy.lag.ms. With -1, local.retention.bytes applies.
     "remote.copy.lag.bytes": long = "-1",
-        at_least(-1), synonyms(&["log.remote.copy.lag.bytes"]), unused;
-    /// Age after which a segment is copied to remote storage.
-    "remote.copy.lag.ms": long = "0", at_least(-1), synonyms(&["log.remote.copy.lag.ms"]), unused;
+        at_least(-1), synonyms(&["log.remote.copy.lag.bytes"]);
+    /// Age at which a segment may be uploaded. With -1, local.retention.ms applies.
+    "remote.copy.lag.ms": long = "0", at_least(-1), synonyms(&["log.remote.copy.lag.ms"]);
     /// Whether to stop copying segments to remote storage.
-    "remote.log.copy.disable": boolean = "false", unused;
+    "remote.log.copy.disable": boolean = "false";
     /// Whether to delete remote data when tiered storage is disabled.
-    "remote.log.delete.on.disable": boolean = "false", unused;
-    /// Enables tiered storage for this topic.
-    "remote.storage.enable": boolean = "false", rejected("if it is true");
+    "remote.log.delete.on.disable": boolean = "false";
+    /// Enables tiered storage for this topic. The brokers need janus.remote.url.
+    "remote.storage.enable": boolean = "false";
     /// Size of a partition above which its oldest segments are deleted. Set to -1 for no limit.
     "retention.bytes": long = "-1", synonyms(&["log.retention.bytes"]);
     /// Time to retain records before they become eligible for deletion. Set to -1 for no limit.

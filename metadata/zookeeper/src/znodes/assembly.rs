@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use metadata::features::Level;
 use metadata::{
-    Cluster, ClusterImage, Config, DeletionProof, Feature, Mirror, Partition, Record, Topic,
+    Cluster, ClusterImage, Config, DeletionProof, Feature, Mirror, Partition, Record, Tier, Topic,
     TopicPartition,
 };
 
@@ -90,6 +90,10 @@ impl ImageBuilder {
                 topic: it.topic,
                 ..json::parse_checking_format_version(path, data)?
             }),
+            Znode::Tier(id) => {
+                Record::from(Tier { id, ..json::parse_checking_format_version(path, data)? })
+            }
+            Znode::Bucket => Record::Bucket(json::parse_checking_format_version(path, data)?),
             Znode::Copied => Record::Copied(json::parse_copied_position(path, data)?),
             Znode::Broker(id) => Record::Broker(json::parse_broker(path, data, id)?),
             Znode::Controller(id) => Record::Controller(json::parse_controller(path, data, id)?),

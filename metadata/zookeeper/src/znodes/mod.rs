@@ -48,6 +48,8 @@ const LINEAGE: &str = "/janus/lineage";
 const DELETION_PROOFS: &str = "/janus/tombstones";
 const MIRRORS: &str = "/janus/mirrors";
 const FORMER_MIRRORS: &str = "/janus/former_mirrors";
+const TIERS: &str = "/janus/tiers";
+const BUCKET: &str = "/janus/bucket";
 /// The parent of the ephemeral znodes of live controllers.
 pub(crate) const CANDIDATES: &str = "/janus/candidates";
 
@@ -116,6 +118,8 @@ pub(crate) enum Znode {
     /// The mirror of the topic with this name.
     Mirror(Arc<str>),
     FormerMirror(metadata::MirroredName),
+    Tier(metadata::Uuid),
+    Bucket,
     /// The id and the replica assignment of a topic.
     Topic(Arc<str>),
     /// The leader and ISR of one partition.
@@ -126,7 +130,7 @@ pub(crate) enum Znode {
 }
 
 /// The znodes that have a fixed path.
-pub(crate) const SINGLE: [Znode; 8] = [
+pub(crate) const SINGLE: [Znode; 9] = [
     Znode::Lineage,
     Znode::FeatureLevels,
     Znode::ClusterId,
@@ -135,13 +139,14 @@ pub(crate) const SINGLE: [Znode; 8] = [
     Znode::Mode,
     Znode::LastBrokerEpoch,
     Znode::Copied,
+    Znode::Bucket,
 ];
 
 /// The path of a znode whose children each hold one item of metadata, and the parser of a child's
 /// name.
 pub(crate) type ParentPathAndChildParser = (&'static str, fn(&str) -> Option<Znode>);
 
-pub(crate) const DIRECTORIES: [ParentPathAndChildParser; 10] = [
+pub(crate) const DIRECTORIES: [ParentPathAndChildParser; 11] = [
     (TOPICS, |name| Some(Znode::Topic(decode_name(name)?))),
     (TOPIC_CONFIGS, |name| Some(Znode::Config(ConfigResource::Topic(decode_name(name)?)))),
     (BROKER_CONFIGS, |name| {
@@ -159,6 +164,9 @@ pub(crate) const DIRECTORIES: [ParentPathAndChildParser; 10] = [
         let (mirror, topic) = name.split_once(':')?;
         let (mirror, topic) = (decode_name(mirror)?, decode_name(topic)?);
         Some(Znode::FormerMirror(metadata::MirroredName { mirror, topic }))
+    }),
+    (TIERS, |name| {
+        name.parse().ok().filter(|id: &metadata::Uuid| id.to_string() == name).map(Znode::Tier)
     }),
     (CONTROLLERS, |name| Some(Znode::Controller(name.parse().ok()?))),
 ];
@@ -191,6 +199,8 @@ impl Znode {
             Self::FormerMirror(it) => {
                 format!("{FORMER_MIRRORS}/{}:{}", encode_name(&it.mirror), encode_name(&it.topic))
             }
+            Self::Tier(id) => format!("{TIERS}/{id}"),
+            Self::Bucket => BUCKET.into(),
             Self::Acls(pattern) => access::acls_path(pattern),
             Self::Entity(entity) => access::entity_path(entity),
             Self::State(id) => format!("{}/state", partition_path(&id.topic, id.partition)),

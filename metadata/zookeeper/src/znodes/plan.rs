@@ -15,8 +15,8 @@ use metadata::features::DATA_SAFETY;
 use metadata::{ClusterImage, ConfigResource, Mirror, Partition, Record};
 
 use super::{
-    DELETION_PROOFS, FORMER_MIRRORS, JANUS, MIRRORS, Znode, coordination, json, partition_path,
-    partitions_path,
+    DELETION_PROOFS, FORMER_MIRRORS, JANUS, MIRRORS, TIERS, Znode, coordination, json,
+    partition_path, partitions_path,
 };
 
 /// The largest packet that a server accepts by default (`jute.maxbuffer`).
@@ -203,6 +203,10 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) ->
         let level = |it: &Mirror| Record::FormerMirror(it.clone()).required_janus_version();
         (Znode::FormerMirror(name.clone()), it.map(|it| json::encode_versioned(level(it), it)))
     });
+    diff_optional_directory(TIERS, &before.tiers, &after.tiers, &mut changes, |id, it| {
+        let level = |it: &Arc<_>| Record::Tier(Arc::clone(it)).required_janus_version();
+        (Znode::Tier(*id), it.map(|it| json::encode_versioned(level(it), it)))
+    });
     diff_topics(before, after, term, &mut changes);
     let (old, new) = (&before.deletion_proofs, &after.deletion_proofs);
     diff_optional_directory(DELETION_PROOFS, old, new, &mut changes, |sequence, it| {
@@ -283,6 +287,13 @@ fn diff_singletons(before: &ClusterImage, after: &ClusterImage, changes: &mut Ve
             &Znode::Copied,
             json::encode_copied_position(copied),
         ));
+    }
+    if let Some(tokens) = &after.bucket
+        && before.bucket != after.bucket
+    {
+        let data =
+            json::encode_versioned(Record::Bucket(**tokens).required_janus_version(), tokens);
+        changes.push(set_or_create(before.bucket.is_some(), &Znode::Bucket, data));
     }
     if before.features != after.features {
         changes.push(set_or_create(true, &Znode::Features, json::encode_features(after)));

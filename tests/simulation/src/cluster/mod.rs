@@ -297,10 +297,11 @@ impl Cluster {
                 keeps_sent_bytes: |_| false,
                 ..Host::REAL
             };
+            let environment = janus_broker::Environment { host, ..janus_broker::Environment::REAL };
             self.world.start(node, async move {
                 let stop = Box::pin(wait_for_sigterm(stop));
                 if let Err(error) =
-                    janus_broker::run_without_dirs(server, build, offline, host, stop).await
+                    janus_broker::run_without_dirs(server, build, offline, environment, stop).await
                 {
                     tracing::error!("broker {} ended: {error}", id_of(node));
                 }

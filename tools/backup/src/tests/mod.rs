@@ -82,7 +82,7 @@ fn cut(log: &Log) -> LogCut {
         bytes: it.bytes,
     });
     LogCut {
-        start_offset: log.log_start_offset(),
+        start_offset: log.local_start_offset(),
         end_offset: log.log_end_offset(),
         last_epoch: log.last_epoch().unwrap_or(-1),
         segments: segments.collect(),
@@ -317,7 +317,7 @@ fn every_replica_gets_the_most_complete_copy_with_its_segments_and_start_offset(
         let restored = open_log(&cluster.restore(broker).unwrap().join("orders-0"));
         assert_eq!(batches_in(restored.directory()), batches_in(cluster.orders.directory()));
         assert_eq!(restored.segment_count(), cluster.orders.segment_count());
-        assert_eq!((restored.log_start_offset(), restored.topic_id()), (13, Some(ORDERS)));
+        assert_eq!((restored.local_start_offset(), restored.topic_id()), (13, Some(ORDERS)));
     }
 }
 
@@ -383,7 +383,7 @@ fn records_that_retention_has_deleted_do_not_return_from_an_earlier_run() {
     cluster.orders.truncate_fully_and_start_at(5, RemovalReason::LeaderLogStart).unwrap();
     cluster.back_up(1, &[ORDERS, OFFSETS]);
     let restored = open_log(&cluster.restore(1).unwrap().join("orders-0"));
-    assert_eq!((restored.log_start_offset(), restored.log_end_offset()), (5, 5));
+    assert_eq!((restored.local_start_offset(), restored.log_end_offset()), (5, 5));
 }
 
 #[test]

@@ -129,6 +129,9 @@ fn entity_key(record: &Record) -> (&'static str, String) {
         Record::Mirror(it) => ("mirror", it.topic.to_string()),
         Record::FormerMirror(it) => ("former mirror", it.mirrored_name().to_string()),
         Record::FormerMirrorRemoved(name) => ("former mirror", name.to_string()),
+        Record::Tier(it) => ("tier", it.id.to_string()),
+        Record::TierRemoved(name) => ("tier", name.id.to_string()),
+        Record::Bucket(_) => ("bucket", String::new()),
         Record::ProducerIds(_) => ("producer ids", String::new()),
         Record::Feature(it) => ("feature", it.name.clone()),
         Record::FeatureLevels(_) => ("feature levels", String::new()),
@@ -152,6 +155,7 @@ fn entity_value(record: &Record) -> Value {
         | Record::ControllerRemoved(_)
         | Record::TopicRemoved(_)
         | Record::FormerMirrorRemoved(_)
+        | Record::TierRemoved(_)
         | Record::DeletionProofRemoved(_) => Value::Null,
         Record::Config(it) if it.values.is_empty() => Value::Null,
         Record::Config(it) => json!(it.values),
@@ -186,6 +190,9 @@ fn current_record(image: &ClusterImage, record: &Record) -> Option<Record> {
     match record {
         Record::FormerMirror(it) => former(&it.mirrored_name()),
         Record::FormerMirrorRemoved(name) => former(name),
+        Record::Tier(it) => image.tiers.get(&it.id).cloned().map(Record::Tier),
+        Record::TierRemoved(name) => image.tiers.get(&name.id).cloned().map(Record::Tier),
+        Record::Bucket(_) => image.bucket.as_deref().copied().map(Record::Bucket),
         Record::Broker(it) => broker(&it.id),
         Record::BrokerRemoved(id) => broker(id),
         Record::Controller(it) => controller(&it.id),

@@ -1,17 +1,23 @@
-//! Config keys for tiered storage, which Janus does not implement.
+//! Config keys for tiered storage. Those of Kafka's plugins and thread pools have no effect.
 
 use crate::key::table;
 
 table! {
+    /// Memory for the records that are being uploaded, or were downloaded for consumers.
+    "janus.remote.memory.bytes": long = "268435456", at_least(65_536), broker;
+    /// The size of a full object. At most an eighth of janus.remote.memory.bytes applies.
+    "janus.remote.object.bytes": int = "33554432", between(512, 268_435_456), broker, internal;
+    /// Longest time between two uploads of a partition that has new records.
+    "janus.remote.upload.interval.ms": long = "3600000", at_least(0), broker, cluster_wide;
     /// Size of the newer records after which a segment is copied to remote storage.
-    "log.remote.copy.lag.bytes": long = "-1", at_least(-1), broker, cluster_wide, unused;
+    "log.remote.copy.lag.bytes": long = "-1", at_least(-1), broker, cluster_wide;
     /// Age after which a segment is copied to remote storage.
-    "log.remote.copy.lag.ms": long = "0", at_least(-1), broker, cluster_wide, unused;
+    "log.remote.copy.lag.ms": long = "0", at_least(-1), broker, cluster_wide;
     /// Maximum time that a fetch request waits for data from remote storage.
-    "remote.fetch.max.wait.ms": int = "500", at_least(1), broker, cluster_wide, unused;
+    "remote.fetch.max.wait.ms": int = "500", at_least(1), broker, cluster_wide;
     /// Timeout for offset lookups in remote storage.
     "remote.list.offsets.request.timeout.ms": long = "30000",
-        at_least(1), broker, cluster_wide, unused;
+        at_least(1), broker, cluster_wide;
     /// Maximum size of the local cache of remote index files.
     "remote.log.index.file.cache.total.size.bytes": long = "1073741824",
         at_least(1), broker, cluster_wide, unused;
@@ -22,7 +28,7 @@ table! {
         at_least(1), broker, cluster_wide, unused;
     /// Maximum rate of copying to remote storage, in bytes per second.
     "remote.log.manager.copy.max.bytes.per.second": long = "9223372036854775807",
-        at_least(1), broker, cluster_wide, unused;
+        at_least(1), broker, cluster_wide;
     /// Number of samples retained for the remote copy quota.
     "remote.log.manager.copy.quota.window.num": int = "11", at_least(1), broker, unused;
     /// Duration of each sample for the remote copy quota.
@@ -32,7 +38,7 @@ table! {
         at_least(1), broker, cluster_wide, unused;
     /// Maximum rate of fetching from remote storage, in bytes per second.
     "remote.log.manager.fetch.max.bytes.per.second": long = "9223372036854775807",
-        at_least(1), broker, cluster_wide, unused;
+        at_least(1), broker, cluster_wide;
     /// Number of samples retained for the remote fetch quota.
     "remote.log.manager.fetch.quota.window.num": int = "11", at_least(1), broker, unused;
     /// Duration of each sample for the remote fetch quota.
@@ -41,7 +47,7 @@ table! {
     "remote.log.manager.follower.thread.pool.size": int = "2",
         at_least(1), broker, cluster_wide, unused;
     /// Interval between runs of tiered storage tasks.
-    "remote.log.manager.task.interval.ms": long = "30000", at_least(1), broker, unused;
+    "remote.log.manager.task.interval.ms": long = "30000", at_least(1), broker;
     /// Maximum backoff before retrying a failed tiered storage task.
     "remote.log.manager.task.retry.backoff.max.ms": long = "30000",
         at_least(1), broker, internal, unused;
@@ -74,6 +80,6 @@ table! {
     "remote.log.storage.manager.class.path": string, broker, unused;
     /// Prefix of the properties passed to the remote storage manager.
     "remote.log.storage.manager.impl.prefix": string = "rsm.config.", not_empty, broker, unused;
-    /// Enables tiered storage on the broker.
+    /// Enables Kafka's plugins for tiered storage. Set janus.remote.url instead.
     "remote.log.storage.system.enable": boolean = "false", broker, refused;
 }

@@ -1,0 +1,53 @@
+//! Stores which tier has the records before a log, for the case that the metadata forgets it.
+
+use std::path::Path;
+
+use uuid::Uuid;
+
+use crate::directory::Listing;
+use crate::disk::{self, StorageError};
+use crate::text_file::{self, TextFile};
+
+/// It has the ids of the topic and of the tier. So it does not count once the log is given to another
+/// topic.
+const FILE_NAME: &str = "janus-tier";
+
+#[derive(Debug, Default)]
+pub(crate) struct TierMarker(Option<(Uuid, Uuid)>);
+
+impl TierMarker {
+    /// A corrupt file counts as missing, and is written again.
+    pub(crate) fn load(directory: &Path, listing: &Listing) -> Result<Self, StorageError> {
+        if !listing.has(FILE_NAME) {
+            return Ok(Self::default());
+        }
+        let TextFile::Verified(text) = TextFile::read(&directory.join(FILE_NAME))? else {
+            return Ok(Self::default());
+        };
+        let parse = |(topic, tier): (&str, &str)| topic.parse().ok().zip(tier.parse().ok());
+        Ok(Self(text.split_once(' ').and_then(parse)))
+    }
+
+    pub(crate) fn tier_of(&self, topic_id: Uuid) -> Option<Uuid> {
+        self.0.filter(|(topic, _)| *topic == topic_id).map(|(_, tier)| tier)
+    }
+
+    /// The file is durable on return.
+    pub(crate) fn set(
+        &mut self,
+        directory: &Path,
+        topic_id: Uuid,
+        tier: Uuid,
+    ) -> Result<(), StorageError> {
+        let contents = text_file::with_checksum(&format!("{topic_id} {tier}"));
+        disk::write_atomically(&directory.join(FILE_NAME), &contents)?;
+        disk::sync_directory(directory)?;
+        self.0 = Some((topic_id, tier));
+        Ok(())
+    }
+
+    pub(crate) fn clear(&mut self, directory: &Path) -> Result<(), StorageError> {
+        self.0 = None;
+        disk::remove(&directory.join(FILE_NAME))
+    }
+}
