@@ -266,8 +266,24 @@ groups:
           summary: "{{ $labels.instance }} has no complete backup within janus.backup.max.age.ms"
           action: "The scheduled backups fail, take too long, or have not run yet. Read the log of `janus-backup.service` or of the backup's Job, and then start a backup."
           manual: "docs/operations/backup.md#overdue-backups"
+      - alert: TieredRecordsUnavailable
+        expr: janus_conditions{condition=~"tier_unverified|tier_unreadable"} > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Tiered partitions on {{ $labels.instance }} with the condition {{ $labels.condition }}: {{ $value }}"
+          action: "A partition serves no client, or not its old records. Run `janus tier status` for the cause. Restore access to the bucket or its objects, or claim it after a restore."
+          manual: "docs/operations/tiered-storage.md#unverified-tiers docs/operations/tiered-storage.md#missing-or-corrupt-objects"
+      - alert: TierUploadOverdue
+        expr: janus_conditions{condition="tier_upload_overdue"} > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Partitions on {{ $labels.instance }} with an overdue upload: {{ $value }}"
+          action: "Their logs grow beyond the local retention. Run `janus tier status`, and fix the cause before the disks fill."
+          manual: "docs/operations/tiered-storage.md#uploads"
       - alert: ServerNotice
-        expr: janus_conditions{severity="notice", condition!~"mirror_stopped|backup_overdue"} > 0
+        expr: janus_conditions{severity="notice", condition!~"mirror_stopped|backup_overdue|tier_upload_overdue"} > 0
         for: 1h
         labels: { severity: warning }
         annotations:
