@@ -12,3 +12,4 @@ mod mirror;
 mod precondition;
 mod properties;
 mod support;
+mod tier;

@@ -10,5 +10,6 @@ mod protocol;
 mod security;
 mod storage;
 mod support;
+mod tiering;
 mod tools;
 mod upgrades;

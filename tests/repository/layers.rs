@@ -94,7 +94,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "janus",
         "admin-client adopt application-history backup bench config console critical-path demo deployment \
          fault-injection grpc health history kafka lab local-cluster metadata metadata-copy \
-         mirror recovery strays telemetry",
+         mirror recovery strays telemetry tier-protocol",
     ),
 ];
 

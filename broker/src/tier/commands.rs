@@ -1,6 +1,6 @@
 //! Answers `janus tier`, which has no credentials for the bucket.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use config::setting;
@@ -50,7 +50,7 @@ impl TierCommands<'_> {
         Ok(self.services.store()?)
     }
 
-    /// The partitions that this broker leads, and the tiers that no broker does. Blocks.
+    /// The partitions that this broker leads, and the records of all other tiers. Blocks.
     pub fn report(&self) -> Report {
         let (services, image) = (self.services, self.services.image());
         let bucket = self.store().ok().map(|store| BucketStatus {
@@ -60,11 +60,10 @@ impl TierCommands<'_> {
         });
         let mut tiers =
             Vec::from_iter(services.replicas.tiered().iter().filter_map(|it| self.led_status(it)));
-        let has_leader = |it: &Tier| {
-            it.is_attached() && image.partition_of_tier(it).is_some_and(|it| it.leader.is_some())
-        };
-        tiers
-            .extend(image.tiers.values().filter(|it| !has_leader(it)).map(|it| status(&image, it)));
+        let led = BTreeSet::from_iter(tiers.iter().filter_map(|it| it.id));
+        tiers.extend(
+            image.tiers.values().filter(|it| !led.contains(&it.id)).map(|it| status(&image, it)),
+        );
         Report { broker_id: services.me, bucket, tiers }
     }
 

@@ -54,15 +54,18 @@ fn find_due_updates(services: &Services, jobs: &Jobs) -> Vec<Arc<Partition>> {
 
 fn note_and_check_if_due(leader: &Leader<'_>, jobs: &Jobs) -> bool {
     let (action, led) = (leader.next_action(), &leader.led);
-    let Some(tier) = led.record.as_ref().filter(|_| led.unverified.is_none()) else {
-        return action != Action::Wait;
-    };
-    let is_awaited = led.uploads && led.log.released_offset > tier.end_offset;
+    if led.unverified.is_some() {
+        return false;
+    }
+    let tiered_end = led.record.as_ref().map_or(led.log.start_offset, |it| it.end_offset);
+    let is_awaited = led.uploads && led.log.released_offset > tiered_end;
     jobs.update(leader.partition.key(), |progress| {
-        let waiting = progress.due_since.filter(|(offset, _)| *offset == tier.end_offset);
-        progress.due_since = (is_awaited || matches!(action, Action::Update(Some(_))))
-            .then(|| waiting.unwrap_or((tier.end_offset, Instant::now())));
-        let is_due = action != Action::Wait || updating::needs_sweep(tier, progress);
+        let waiting = progress.due_since.filter(|(offset, _)| *offset == tiered_end);
+        progress.due_since = (is_awaited
+            || matches!(action, Action::Create | Action::Update(Some(_))))
+        .then(|| waiting.unwrap_or((tiered_end, Instant::now())));
+        let is_due = action != Action::Wait
+            || led.record.as_ref().is_some_and(|it| updating::needs_sweep(it, progress));
         if !is_due {
             let is_blocked = is_awaited && led.has_open_transaction;
             progress.problem = is_blocked.then(|| "a transaction is open".into());
@@ -132,7 +135,7 @@ async fn verify(
 
 fn note_outcome<T>(partition: &Partition, job: &Job, outcome: Result<T, TaskError>) -> Option<T> {
     let problem = match &outcome {
-        Ok(_) | Err(TaskError::Superseded | TaskError::Rejected(_)) => None,
+        Ok(_) | Err(TaskError::Superseded) => None,
         Err(error) => Some(error.to_string()),
     };
     if let Err(error) = &outcome {

@@ -86,7 +86,7 @@ pub(super) async fn apply_retention(
     let expiry = Expiry::new(&leader.policy(), size_bytes, log, leader.trusted_ms);
     manifest.delete_below(store.expired_offset(manifest, expiry).await?);
     if manifest.spans.is_empty() {
-        manifest.delete_below(log.expired_offset);
+        manifest.delete_below(log.expired_offset.max(log.start_offset));
     }
     Ok(())
 }

@@ -33,7 +33,9 @@ pub(super) async fn run(leader: &Leader<'_>, job: &Job) -> Result<(), TaskError>
     };
     let store = leader.services.owned_store()?;
     let (manifest, displaces_log) = match plan(leader, store, tier).await? {
-        None if tier.manifest.is_some() => return Err(TaskError::NoManifest),
+        None if tier.manifest.is_some() || store.has_keys(id).await? => {
+            return Err(TaskError::NoManifest);
+        }
         // Only the log has named the tier, which was deleted while this broker was down.
         None => (None, false),
         Some(Verification { mut manifest, displaces_log }) => {

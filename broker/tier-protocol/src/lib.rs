@@ -57,7 +57,7 @@ pub struct Report {
     pub broker_id: i32,
     /// `None` if the broker has no `janus.remote.url`.
     pub bucket: Option<BucketStatus>,
-    /// The partitions that the broker leads, and the tiers that have no leader.
+    /// Every tier, so that one whose leader is silent is noticed.
     pub tiers: Vec<TierStatus>,
 }
 

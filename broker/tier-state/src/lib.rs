@@ -23,6 +23,8 @@ mod manifest;
 mod object;
 mod owner;
 mod schedule;
+#[cfg(test)]
+mod tests;
 
 pub use continuity::{Continuity, LocalLog, continuity};
 pub use frame::FormatError;

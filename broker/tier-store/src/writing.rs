@@ -169,7 +169,8 @@ impl TierStore {
 
     /// The newest manifest of `tier` that may have been committed. `None` if the bucket has none.
     ///
-    /// A corrupt one is passed over if there is an older one, which a commit would have deleted.
+    /// A corrupt one is passed over if there is an older one, which a commit would have deleted. If
+    /// all predate the last unclean election, a commit has deleted the recorded one, so they count.
     pub async fn newest_manifest(&self, tier: &Tier) -> Result<Option<Manifest>, TierError> {
         let recorded = tier.manifest.map(|it| it.id);
         let is_plausible = |id: &ManifestId| match tier.state {
@@ -178,8 +179,11 @@ impl TierStore {
             }
             _ => true,
         };
-        let mut corrupt = None;
-        for id in self.manifest_ids(tier.id).await?.into_iter().rev().filter(is_plausible) {
+        let (mut ids, mut corrupt) = (self.manifest_ids(tier.id).await?, None);
+        if ids.iter().any(is_plausible) {
+            ids.retain(is_plausible);
+        }
+        for id in ids.into_iter().rev() {
             match self.download_manifest(tier.id, id).await {
                 Err(error @ TierError::Format { error: FormatError::Corrupt(_), .. }) => {
                     tracing::warn!("{error}");
@@ -189,6 +193,10 @@ impl TierStore {
             }
         }
         corrupt.map_or(Ok(None), Err)
+    }
+
+    pub async fn has_keys(&self, tier: Uuid) -> Result<bool, TierError> {
+        Ok(!self.list(&keys::tier(tier), &mut None).await?.is_empty())
     }
 
     /// The first tier in the bucket whose id is above `after`.

@@ -8,8 +8,8 @@ use metadata::{
     Broker, Cluster, Config, ConfigResource, Controller, ControllerEpoch, DeletionCause,
     DeletionProof, Feature, FeatureLevels, Lineage, Listener, LogFacts, Mirror, MirrorSource,
     MirrorState, ModeRecord, Partition, Position, ProducerIds, Record, RemovedReplica,
-    ReplicaStates, SharedReplicaStates, StopReason, StoreLocation, TermStart, Topic,
-    TopicPartition, Uuid, switch::InitialVoter,
+    ReplicaStates, SharedReplicaStates, StopReason, StoreLocation, TermStart, Tier, TierState,
+    Topic, TopicPartition, Uuid, switch::InitialVoter,
 };
 use proptest::collection::{btree_map, vec};
 use proptest::option;
@@ -42,6 +42,10 @@ pub(crate) fn record() -> impl Strategy<Value = Record> {
         2 => mirror().prop_map(Record::Mirror),
         1 => mirror().prop_map(Record::FormerMirror),
         1 => mirror().prop_map(|it| Record::FormerMirrorRemoved(it.mirrored_name())),
+        2 => tier().prop_map(Record::from),
+        1 => tier().prop_map(|it| Record::TierRemoved(it.name())),
+        1 => (uuid(), option::of(uuid()))
+            .prop_map(|(token, previous)| Record::Bucket(metadata::BucketTokens { token, previous })),
         2 => deletion_proof().prop_map(Record::DeletionProof),
         1 => (0..3u64).prop_map(Record::DeletionProofRemoved),
         1 => any::<i64>().prop_map(Record::LastBrokerEpoch),
@@ -65,6 +69,21 @@ fn mirror() -> impl Strategy<Value = Mirror> {
             MirrorSource { cluster_id: name.clone(), topic: topic.clone(), topic_id: source_id };
         Mirror { topic, topic_id, name, source, state }
     })
+}
+
+fn tier() -> impl Strategy<Value = Tier> {
+    let state = prop_oneof![
+        Just(TierState::Active),
+        id().prop_map(|unclean_epoch| TierState::Unverified { unclean_epoch }),
+        Just(TierState::Deleted),
+    ];
+    (0..4u128, uuid(), id(), state, any::<i64>()).prop_map(
+        |(id, topic_id, partition, state, end_offset)| Tier {
+            state,
+            end_offset,
+            ..Tier::unverified((topic_id, partition), Uuid::from_u128(id))
+        },
+    )
 }
 
 fn lineage() -> impl Strategy<Value = Lineage> {

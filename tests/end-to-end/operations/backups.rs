@@ -1,6 +1,6 @@
 //! Backs up a local cluster while it runs, and restores it after all its data is lost.
 
-mod on_s3;
+pub(crate) mod on_s3;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,25 +12,25 @@ use tests::{
     with_cluster_in,
 };
 
-pub(super) const MACHINES: [i64; 3] = [1, 2, 3];
+pub(crate) const MACHINES: [i64; 3] = [1, 2, 3];
 
-pub(super) fn backup_dir(cluster: &Cluster) -> PathBuf {
+pub(crate) fn backup_dir(cluster: &Cluster) -> PathBuf {
     cluster.scratch_dir().join("backup")
 }
 
 /// Runs a command for broker N and controller 100 + N.
-pub(super) fn on_machine(cluster: &Cluster, number: i64, command: &str) -> Program {
+pub(crate) fn on_machine(cluster: &Cluster, number: i64, command: &str) -> Program {
     let file = |server: String| cluster.data_dir().join(server).join("server.properties");
     let program = cluster.janus(&format!("-o json {command}")).argument(backup_dir(cluster));
     let program = program.split_args("--broker").argument(file(format!("broker-{number}")));
     program.split_args("--controller").argument(file(format!("controller-10{number}")))
 }
 
-pub(super) fn back_up(cluster: &Cluster, number: i64) -> Value {
+pub(crate) fn back_up(cluster: &Cluster, number: i64) -> Value {
     serde_json::from_str(&on_machine(cluster, number, "backup --to").run_successfully()).unwrap()
 }
 
-pub(super) fn lose_servers(cluster: &Cluster) {
+pub(crate) fn lose_servers(cluster: &Cluster) {
     cluster.janus("down").run_successfully();
     for number in MACHINES {
         for server in [format!("broker-{number}"), format!("controller-10{number}")] {
@@ -39,27 +39,27 @@ pub(super) fn lose_servers(cluster: &Cluster) {
     }
 }
 
-pub(super) fn lose_ensemble(cluster: &Cluster) {
+pub(crate) fn lose_ensemble(cluster: &Cluster) {
     for number in MACHINES {
         fs::remove_dir_all(cluster.data_dir().join(format!("zookeeper-{number}/data/version-2")))
             .ok();
     }
 }
 
-pub(super) fn restore(cluster: &Cluster) {
+pub(crate) fn restore(cluster: &Cluster) {
     for number in MACHINES {
         on_machine(cluster, number, "restore --from").run_successfully();
     }
 }
 
-pub(super) fn produce(cluster: &Cluster, topic: &str, values: std::ops::Range<u32>) -> String {
+pub(crate) fn produce(cluster: &Cluster, topic: &str, values: std::ops::Range<u32>) -> String {
     let lines: String = values.map(|it| format!("{it:01000}\n")).collect();
     let producer = cluster.kcat(&format!("-P -t {topic} -X enable.idempotence=true"));
     producer.input(lines.clone()).run_successfully();
     lines
 }
 
-pub(super) fn consume(cluster: &Cluster, topic: &str) -> String {
+pub(crate) fn consume(cluster: &Cluster, topic: &str) -> String {
     cluster.kcat(&format!("-C -t {topic} -o beginning -e -q")).run_successfully()
 }
 

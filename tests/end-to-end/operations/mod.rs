@@ -1,7 +1,7 @@
 //! What an operator does to a running cluster, and what the manual says about it.
 
 mod administration;
-mod backups;
+pub(crate) mod backups;
 mod configuration;
 mod health;
 mod machines;

@@ -14,6 +14,7 @@ mod providers;
 mod requests;
 mod sasl;
 mod shard;
+mod tiers;
 
 const MIB: u64 = 1 << 20;
 /// The heap allowed per input byte. Parsed values and error messages are larger than their input.
@@ -29,7 +30,7 @@ pub struct FuzzTarget {
     heap_bytes: u64,
 }
 
-pub static TARGETS: [FuzzTarget; 10] = [
+pub static TARGETS: [FuzzTarget; 11] = [
     FuzzTarget {
         name: "requests",
         seeds: requests::seeds,
@@ -55,6 +56,7 @@ pub static TARGETS: [FuzzTarget; 10] = [
         parse: kraft_log::fuzz,
         heap_bytes: 4 * MIB,
     },
+    FuzzTarget { name: "tiers", seeds: tiers::seeds, parse: tiers::fuzz, heap_bytes: 4 * MIB },
     FuzzTarget { name: "sasl", seeds: sasl::seeds, parse: sasl::fuzz, heap_bytes: MIB },
     FuzzTarget {
         name: "providers",

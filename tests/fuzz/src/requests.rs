@@ -38,6 +38,7 @@ pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
                 _ if api_key == ApiKey::JanusBackup => round_trip_request_and_response::<kafka::backup::BackupRequest>(body, api_version),
                 _ if api_key == ApiKey::JanusEvents => round_trip_request_and_response::<kafka::events::EventsRequest>(body, api_version),
                 _ if api_key == ApiKey::JanusMirror => round_trip_request_and_response::<mirror_protocol::MirrorRequest>(body, api_version),
+                _ if api_key == ApiKey::JanusTier => round_trip_request_and_response::<tier_protocol::TierRequest>(body, api_version),
                 _ => None,
             }
         };

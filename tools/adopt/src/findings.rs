@@ -282,6 +282,15 @@ impl Findings {
                  and shut them down gracefully"
             ));
         }
+        if let Some(tier) = image.tiers.values().next() {
+            let topic = image.topic_names.get(&tier.topic_id);
+            self.blockers.push(match topic.filter(|_| tier.is_attached()) {
+                Some(topic) => format!(
+                    "Kafka cannot read the tiered records of topic {topic}; mirror it, or disable its tier"
+                ),
+                None => "the cluster still has a tier; see `janus tier status`".into(),
+            });
+        }
         let level = |feature| image.feature_levels.as_ref().map_or(0, |it| it.level(feature));
         if level(GROUP_VERSION) > 0 {
             self.warnings.push(

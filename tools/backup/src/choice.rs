@@ -99,6 +99,23 @@ pub struct Summary {
     pub complete_until: String,
     pub warnings: Vec<String>,
     pub problems: Vec<Problem>,
+    pub only_in_bucket: Vec<TieredOffsets>,
+}
+
+/// Offsets that a partition's tier has, and the backup of its local log lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct TieredOffsets {
+    pub topic: String,
+    pub partition: i32,
+    pub start_offset: i64,
+    pub end_offset: i64,
+}
+
+impl Display for TieredOffsets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { topic, partition, start_offset, end_offset } = self;
+        write!(f, "{topic}-{partition} [{start_offset}, {end_offset})")
+    }
 }
 
 /// How a selection treats a partition.
@@ -257,6 +274,13 @@ impl<'a> Selection<'a> {
         let name = |part: usize| set.store.parts[part].name();
         let corrupt = set.store.corrupt_files().into_iter().map(|it| it.to_string());
         let sizes = self.choices.values().map(|it| it.bytes());
+        let only_in_bucket = self.only_in_bucket();
+        let tiered = (!only_in_bucket.is_empty()).then(|| {
+            format!(
+                "only the bucket of tiered storage has the offsets of {}",
+                name_some(&only_in_bucket)
+            )
+        });
         Summary {
             id: set.id.simple().to_string()[..12].to_owned(),
             cluster_id: set.cluster_id.to_string(),
@@ -265,9 +289,24 @@ impl<'a> Selection<'a> {
             partitions: set.image.partitions.len(),
             log_bytes: sizes.fold(0, u64::saturating_add),
             complete_until: self.complete_until().to_string(),
-            warnings: self.warnings.iter().cloned().chain(corrupt).collect(),
+            warnings: self.warnings.iter().cloned().chain(corrupt).chain(tiered).collect(),
             problems: self.problems.clone(),
+            only_in_bucket,
         }
+    }
+
+    fn only_in_bucket(&self) -> Vec<TieredOffsets> {
+        let image = &self.set.image;
+        let ranges = self.choices.iter().filter_map(|(id, choice)| {
+            let tier = image.tier_of(image.topics.get(&id.topic)?.id, id.partition)?;
+            (tier.start_offset < choice.start_offset).then(|| TieredOffsets {
+                topic: id.topic.to_string(),
+                partition: id.partition,
+                start_offset: tier.start_offset,
+                end_offset: choice.start_offset,
+            })
+        });
+        ranges.collect()
     }
 
     /// Reads the newest run of each part, and whatever else a restore would use. The inner error says

@@ -40,7 +40,7 @@ mod tests;
 mod topic;
 
 pub use catalog::{ListedRun, list_runs};
-pub use choice::{Problem, ProblemKind, Selection, Summary};
+pub use choice::{Problem, ProblemKind, Selection, Summary, TieredOffsets};
 pub use error::Error;
 pub use expiration::Expiring;
 pub use location::Location;

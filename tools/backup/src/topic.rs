@@ -170,7 +170,8 @@ impl<'a> TopicPlan<'a> {
         let (set, name) = (self.selection.set, &self.topic.name);
         let mut configs = config_of(&set.image, ConfigResource::Topic(name.clone()));
         configs.retain(|key, _| {
-            !key.ends_with(THROTTLED_REPLICAS) && key != FORMER_REPLICATION_FACTOR
+            let is_of_tier = ["remote.", "local.retention."].iter().any(|it| key.starts_with(it));
+            !key.ends_with(THROTTLED_REPLICAS) && key != FORMER_REPLICATION_FACTOR && !is_of_tier
         });
         let replicas = set.image.partitions_of(name).map(|it| {
             it.replicas.iter().filter(|id| !it.removing_replicas.contains(id)).count() as i16

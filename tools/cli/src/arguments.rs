@@ -17,7 +17,8 @@ use util::UsageError;
 use crate::commands::{
     acls, adopt, backup, bench, brokers, can_stop, completions, config, console, consume, context,
     demo, deploy, explain, features, format, groups, lab, metadata, mirror, mode, produce, quorum,
-    quotas, restore, roll, security, servers, status, strays, topics, transactions, up, users,
+    quotas, restore, roll, security, servers, status, strays, tier, topics, transactions, up,
+    users,
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, can_prompt, confirm};
@@ -130,6 +131,8 @@ enum Command {
     #[command(subcommand)]
     Strays(strays::Strays),
     #[command(subcommand)]
+    Tier(tier::Tier),
+    #[command(subcommand)]
     Security(security::Security),
     #[command(subcommand)]
     Deploy(deploy::Deploy),
@@ -207,6 +210,7 @@ impl Arguments {
             Command::Metadata(it) => it.run(common).await,
             Command::Features(it) => it.run(common).await,
             Command::Strays(it) => it.run(common).await,
+            Command::Tier(it) => it.run(common).await,
             Command::Security(it) => it.run(common),
             Command::Format(it) => it.run(common),
             Command::Backup(it) => it.run(common).await,

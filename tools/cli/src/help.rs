@@ -12,7 +12,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         "Operate a cluster",
         &[
             "status", "explain", "console", "top", "brokers", "config", "can-stop", "roll",
-            "strays", "backup", "restore", "start", "stop", "restart", "logs",
+            "strays", "tier", "backup", "restore", "start", "stop", "restart", "logs",
         ],
     ),
     ("Work with records", &["topics", "produce", "consume", "groups", "transactions"]),

@@ -31,6 +31,7 @@ use health::ServerId;
 
 mod apache_kafka;
 mod brokers;
+mod bucket;
 mod environment;
 mod links;
 mod monitoring;
@@ -49,6 +50,7 @@ mod target;
 mod zookeeper;
 
 pub use apache_kafka::{KafkaCluster, KafkaOptions, KafkaRelease};
+pub use bucket::BUCKET_SETTING;
 pub use paths::ServerPaths;
 pub use ports::BASE_MAX;
 pub use process::{Process, ProcessState, cpu_ticks};

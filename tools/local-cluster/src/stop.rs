@@ -99,6 +99,7 @@ impl LocalCluster {
         if let Some(server) = state.servers.iter().find(|server| server.is_alive()) {
             bail!("{} is still running; stop the cluster with `janus down` first", server.id);
         }
+        self.remove_bucket(&state)?;
         for server in &state.servers {
             remove_directory(&server.id.directory(&self.data))?;
         }

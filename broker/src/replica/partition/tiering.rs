@@ -179,7 +179,9 @@ impl Partition {
 
     pub(super) fn update_tier_duties(&self, state: &State) {
         let is_leader = state.replica.leader_in_epoch(-1).is_ok();
-        let is_unsettled = state.lacks_tier_id() || is_leader && state.has_unverified_tier();
+        let is_displaced = state.tiering.as_ref().is_some_and(|it| it.is_displaced);
+        let is_unsettled =
+            state.lacks_tier_id() || is_leader && (is_displaced || state.has_unverified_tier());
         self.set_duty(Duty::MaintainTier, state.tiering.is_some());
         self.set_duty(Duty::SettleTier, is_unsettled);
         if is_unsettled {

@@ -9,7 +9,7 @@ use super::{MACHINES, consume, lose_ensemble, lose_servers, produce};
 
 const SETTINGS: [&str; 2] = [SHORT_TIMEOUTS, "offsets.topic.num.partitions=2"];
 
-fn variable(name: &str) -> String {
+pub(crate) fn variable(name: &str) -> String {
     let name = format!("JANUS_TEST_S3_{name}");
     std::env::var(&name).unwrap_or_else(|_| panic!("{name} is not set; run `make tiered`"))
 }

@@ -243,7 +243,8 @@ pub(super) fn describe(summary: &Summary, verdict: &str) -> String {
 }
 
 pub(super) fn completeness(summary: &Summary) -> String {
-    let is_lossy = summary.problems.iter().any(|it| it.loses_data);
+    let is_lossy =
+        summary.problems.iter().any(|it| it.loses_data) || !summary.only_in_bucket.is_empty();
     let but = if is_lossy { ", except what the warnings name" } else { "" };
     format!("the records that were acknowledged before {}{but}", summary.complete_until)
 }

@@ -155,7 +155,7 @@ pub(crate) struct Directories {
     /// Server configuration file
     #[arg(value_name = "FILE")]
     config: PathBuf,
-    /// Omit janus.log.dir
+    /// Omit janus.log.dir, and a directory in janus.remote.url
     #[arg(long)]
     data_only: bool,
 }
@@ -284,12 +284,10 @@ impl Directories {
         let settings = deployment::format::load(&self.config)?;
         let data = settings.storage_dirs();
         let mut paths = Vec::from_iter(data.iter().map(|it| it.display().to_string()));
-        paths.extend(
-            settings
-                .get(setting!("janus.log.dir"))
-                .filter(|it| !it.is_empty() && !self.data_only)
-                .map(String::from),
-        );
+        let bucket =
+            settings.get(setting!("janus.remote.url")).and_then(|it| it.strip_prefix("file://"));
+        let others = settings.get(setting!("janus.log.dir")).into_iter().chain(bucket);
+        paths.extend(others.filter(|it| !it.is_empty() && !self.data_only).map(String::from));
         Ok(common.output().print_json_or_message(&paths, || paths.join("\n"))?)
     }
 }

@@ -38,6 +38,7 @@ pub(crate) mod shop_page;
 pub(crate) mod status;
 pub(crate) mod strays;
 mod temporary_security;
+pub(crate) mod tier;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod up;

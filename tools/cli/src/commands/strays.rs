@@ -142,11 +142,11 @@ impl StrayFilterArgs {
     }
 }
 
-fn parse_topic_id(text: &str) -> Result<Uuid> {
+pub(super) fn parse_topic_id(text: &str) -> Result<Uuid> {
     parse_uuid(text).context("expected a topic id as shown by `janus strays list`")
 }
 
-fn parse_topic_name(text: &str) -> Result<String> {
+pub(super) fn parse_topic_name(text: &str) -> Result<String> {
     metadata::control::check_topic_name(text)?;
     Ok(text.to_owned())
 }
@@ -261,7 +261,7 @@ fn to_json<T: Serialize>(items: &[(i32, &T)]) -> Vec<Value> {
     items.iter().map(document).collect()
 }
 
-fn format_offset_range(start: i64, end: i64) -> String {
+pub(super) fn format_offset_range(start: i64, end: i64) -> String {
     if start < end { format!("{start}-{}", end - 1) } else { "-".to_owned() }
 }
 

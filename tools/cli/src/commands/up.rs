@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use deployment::secure::{LIBRDKAFKA_PROPERTIES, SecurityFiles};
 use health::{Mode, ServerId};
-use local_cluster::{BASE_MAX, LocalCluster, StopResult, UpOptions};
+use local_cluster::{BASE_MAX, BUCKET_SETTING, LocalCluster, StopResult, UpOptions};
 use metadata::features::{JANUS_VERSION, SECURITY};
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -52,6 +52,9 @@ pub(crate) struct Up {
     /// Create the cluster with TLS, SCRAM and ACLs, and write client properties for its administrator
     #[arg(long)]
     secure: bool,
+    /// Give the brokers a bucket for tiered storage: the directory `bucket` in the data directory
+    #[arg(long)]
+    tiered: bool,
     /// Run in the background and return when the cluster is ready
     #[arg(long)]
     detach: bool,
@@ -84,7 +87,14 @@ impl Up {
             let reason = format!("--secure needs {JANUS_VERSION} {SECURITY}; remove --feature");
             return Err(UsageError::new(reason).into());
         }
-        let mut cluster = common.cluster_to_start()?;
+        let (mut cluster, mut set) = (common.cluster_to_start()?, self.set);
+        if self.tiered {
+            if set.iter().any(|it| it.0 == BUCKET_SETTING) {
+                let reason = format!("--tiered sets {BUCKET_SETTING}; remove it from --set");
+                return Err(UsageError::new(reason).into());
+            }
+            set.push((BUCKET_SETTING.into(), cluster.create_bucket()?));
+        }
         let options = UpOptions {
             has_built_in_defaults: false,
             mode: self.mode,
@@ -93,7 +103,7 @@ impl Up {
             zookeepers: self.zookeepers,
             zookeeper: self.zookeeper,
             port: self.port,
-            set: self.set,
+            set,
             features,
             security: set_up_security(self.secure, &mut cluster, common)?,
         };

@@ -1,0 +1,54 @@
+//! The directory that serves a local cluster as its bucket for tiered storage.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use health::Role;
+use util::UsageError;
+
+use super::state::ClusterState;
+use super::{LocalCluster, remove_directory};
+use crate::paths::ServerPaths;
+
+pub const BUCKET_SETTING: &str = "janus.remote.url";
+
+impl LocalCluster {
+    /// Returns its URL. Fails if the cluster has another bucket, where its tiers may be.
+    pub fn create_bucket(&self) -> Result<String> {
+        let configured = self.state_if_any()?.and_then(|state| self.configured_bucket(&state));
+        match configured {
+            Some(url) if url == self.bucket_url() => {}
+            Some(url) => {
+                let reason = format!("the cluster already has the bucket {url}; omit --tiered");
+                return Err(UsageError::new(reason).into());
+            }
+            None => fs::create_dir_all(self.bucket())
+                .with_context(|| format!("create directory {}", self.bucket().display()))?,
+        }
+        Ok(self.bucket_url())
+    }
+
+    /// Keeps a directory that the brokers do not use.
+    pub(super) fn remove_bucket(&self, state: &ClusterState) -> Result<()> {
+        if self.configured_bucket(state) == Some(self.bucket_url()) {
+            remove_directory(&self.bucket())?;
+        }
+        Ok(())
+    }
+
+    fn bucket(&self) -> PathBuf {
+        self.data.join("bucket")
+    }
+
+    fn bucket_url(&self) -> String {
+        format!("file://{}", self.bucket().display())
+    }
+
+    fn configured_bucket(&self, state: &ClusterState) -> Option<String> {
+        state.of_role(Role::Broker).find_map(|broker| {
+            let text = util::text::read(&broker.id.properties_path(&self.data)).ok()?;
+            Some(config::PropertiesFile::parse(&text).ok()?.get(BUCKET_SETTING)?.to_owned())
+        })
+    }
+}
