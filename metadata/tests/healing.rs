@@ -41,6 +41,7 @@ struct Cluster {
     /// The partitions whose copies make no progress.
     stalled: BTreeSet<i32>,
     silent: BTreeSet<BrokerId>,
+    are_uploads_overdue: bool,
     /// The setting in a broker's file, or `None` if its release reports none.
     files: BTreeMap<BrokerId, Option<(&'static str, &'static str)>>,
 }
@@ -138,11 +139,16 @@ impl Cluster {
             let spare_bytes = free_bytes.checked_sub(total_bytes / 10);
             let led = self.image.partitions_on(id).filter(|it| it.leader == Some(id));
             let key = |it: &Partition| (self.image.topics[&it.id.topic].id, it.id.partition);
-            let sizes = led.map(|it| (key(it), self.size_of(it))).collect();
+            let sizes: BTreeMap<_, _> = led.map(|it| (key(it), self.size_of(it))).collect();
             (
                 id,
                 DiskUsage {
                     disk: Disk { total_bytes, free_bytes, spare_bytes, replica_bytes_max: None },
+                    overdue_uploads: sizes
+                        .keys()
+                        .copied()
+                        .filter(|_| self.are_uploads_overdue)
+                        .collect(),
                     sizes,
                 },
             )
@@ -444,6 +450,17 @@ fn balancing_moves_a_few_at_a_time_and_leaves_explicit_assignments_alone() {
     assert_eq!(cluster.bytes_on(4) / (100 * MIB), 19);
     assert!((30..40).all(|index| *cluster.partition(index).replicas == [1, 2, 3]));
     assert!((0..30).all(|index| !cluster.partition(index).states.is_explicit));
+}
+
+#[test]
+fn balancing_waits_for_overdue_uploads() {
+    let mut cluster = Cluster::new(3, &[&[1, 2, 3] as &[_]; 8]);
+    cluster.start(4);
+    cluster.enable_balancing();
+    cluster.are_uploads_overdue = true;
+    assert_eq!(cluster.run(100), 0);
+    cluster.are_uploads_overdue = false;
+    assert!(cluster.run(100) > 0);
 }
 
 #[test]

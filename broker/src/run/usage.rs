@@ -101,7 +101,9 @@ fn measure_disk_usage(broker: &Broker, request: UsageRequest) -> UsageReport {
     let sizes = wanted.into_iter().filter_map(|it| {
         let (topic_id, partition) = (image.topics.get(&it.id.topic)?.id, it.id.partition);
         let bytes = size_of((topic_id, partition))?;
-        Some(PartitionSize { topic_id: topic_id.as_bytes().to_vec().into(), partition, bytes })
+        let is_upload_overdue = broker.tiers.is_upload_overdue((topic_id, partition));
+        let topic_id = topic_id.as_bytes().to_vec().into();
+        Some(PartitionSize { topic_id, partition, bytes, is_upload_overdue })
     });
     // The planner reserves what the adding replicas have yet to copy, so count them as complete.
     let size_for_budget = |key @ (topic_id, index)| {

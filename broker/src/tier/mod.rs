@@ -59,6 +59,10 @@ impl TieredStorage {
         TierCommands { services: &self.services, ownership: &self.ownership, jobs: &self.jobs }
     }
 
+    pub fn is_upload_overdue(&self, partition: kafka::PartitionId) -> bool {
+        self.jobs.get(partition).is_overdue(self.services.task_interval)
+    }
+
     /// May block on the lock of a replica.
     pub fn list_conditions(&self, list: &mut ::conditions::ConditionList) {
         conditions::list(&self.services, &self.ownership, &self.jobs, list);

@@ -75,7 +75,10 @@ impl HealingState {
             Some(((Uuid::from_slice(&it.topic_id).ok()?, it.partition), it.bytes))
         });
         let disk = Disk { total_bytes, free_bytes, spare_bytes, replica_bytes_max: None };
-        let usage = DiskUsage { disk, sizes: sizes.collect() };
+        let overdue = report.sizes.iter().filter(|it| it.is_upload_overdue);
+        let overdue =
+            overdue.filter_map(|it| Some((Uuid::from_slice(&it.topic_id).ok()?, it.partition)));
+        let usage = DiskUsage { disk, sizes: sizes.collect(), overdue_uploads: overdue.collect() };
         let mut shared = self.lock();
         if shared.survey.record(report.broker_id, Duration::from_nanos(request.id), usage) {
             let now = self.started.elapsed();

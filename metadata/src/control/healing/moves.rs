@@ -208,8 +208,8 @@ pub(super) fn heal(
     (MovePlan { moves, requester: "healing", image: image.clone() }, blocked)
 }
 
-/// Plans at most `moves_max` moves of partitions that are in sync and have no explicit assignment.
-/// Once no replica needs to move, it evens out their preferred leaders.
+/// Plans at most `moves_max` moves of partitions that are in sync, and have no explicit assignment
+/// and no overdue upload. Once no replica needs to move, it evens out their preferred leaders.
 pub(super) fn balance(
     image: &ClusterImage,
     usage: &UsageReports,
@@ -221,8 +221,15 @@ pub(super) fn balance(
         return MovePlan::default();
     }
     let cluster = Cluster::of(image, usage, rules);
+    let is_upload_overdue = |it: &Partition| {
+        let report = it.leader.and_then(|id| usage.get(&id)).zip(image.topics.get(&it.id.topic));
+        report.is_some_and(|(report, topic)| {
+            report.overdue_uploads.contains(&(topic.id, it.id.partition))
+        })
+    };
     let movable = cluster.positions(|at, it| {
         !it.states.is_explicit
+            && !is_upload_overdue(it)
             && !it.is_reassigning()
             && it.isr.len() == it.replicas.len()
             && cluster.has_size(at)

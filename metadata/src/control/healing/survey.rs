@@ -1,6 +1,6 @@
 //! Collects the brokers' disk usage for one round of planning.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use planner::Disk;
@@ -18,6 +18,8 @@ pub struct DiskUsage {
     /// The size in bytes of each replica that the broker leads or is copying, by topic id and
     /// partition index.
     pub sizes: BTreeMap<(Uuid, i32), u64>,
+    /// The tiered partitions whose logs will shrink once the bucket takes their records.
+    pub overdue_uploads: BTreeSet<(Uuid, i32)>,
 }
 
 pub type UsageReports = BTreeMap<BrokerId, DiskUsage>;
