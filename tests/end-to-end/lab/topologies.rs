@@ -63,3 +63,10 @@ fn soak_every_link_of_every_system_has_its_configured_latency() {
 fn soak_every_system_reads_a_skewed_clock_and_loses_nothing() {
     assert_eq!(run_lab_expecting("pass", &format!("clock-skew {ALL_SYSTEMS}"), &[]).0.len(), 4);
 }
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_leader_kill_during_a_bucket_outage_loses_nothing() {
+    let runs = run_lab_expecting("pass", "bucket-outage --repeats 1 --mode raft,zookeeper", &[]).0;
+    assert_eq!(runs.len(), 2);
+}

@@ -29,6 +29,16 @@ impl LocalCluster {
         Ok(self.bucket_url())
     }
 
+    /// Moves the directory out of the brokers' reach, or back. Does nothing if it is there already.
+    pub fn set_bucket_down(&self, is_down: bool) -> Result<()> {
+        let (up, down) = (self.bucket(), self.data.join("bucket.down"));
+        let (from, to) = if is_down { (up, down) } else { (down, up) };
+        if from.exists() {
+            fs::rename(&from, to).with_context(|| format!("move {}", from.display()))?;
+        }
+        Ok(())
+    }
+
     /// Keeps a directory that the brokers do not use.
     pub(super) fn remove_bucket(&self, state: &ClusterState) -> Result<()> {
         if self.configured_bucket(state) == Some(self.bucket_url()) {
@@ -47,7 +57,7 @@ impl LocalCluster {
 
     fn configured_bucket(&self, state: &ClusterState) -> Option<String> {
         state.of_role(Role::Broker).find_map(|broker| {
-            let text = util::text::read(&broker.id.properties_path(&self.data)).ok()?;
+            let text = util::text::read(broker.id.properties_path(&self.data)).ok()?;
             Some(config::PropertiesFile::parse(&text).ok()?.get(BUCKET_SETTING)?.to_owned())
         })
     }

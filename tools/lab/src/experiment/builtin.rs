@@ -88,6 +88,7 @@ const MORE: &[BuiltInExperiment] = experiments![
     "power-loss": Disks,
     "power-loss-all": Disks,
     "bit-flip": Disks,
+    "bucket-outage": Disks,
     "ensemble-kill": Controllers,
     "session-expiry": Controllers,
     "acks-loss": Settings,

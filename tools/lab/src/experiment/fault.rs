@@ -131,6 +131,8 @@ pub enum FaultKind {
         /// The offset added to the wall clock. A negative value sets it back.
         skew_ms: i32,
     },
+    /// Takes the bucket of tiered storage away from all brokers.
+    BucketOutage,
     /// Drops the response at which the fault is aimed, and closes the application's connection.
     LoseResponse,
     /// Injects nothing, for a run to compare with.
@@ -238,6 +240,7 @@ struct RawFault {
     flip: Option<TargetList>,
     replace: Option<TargetList>,
     switch: Option<RawSwitchValue>,
+    bucket: Option<RawBucketValue>,
     clock: Option<TargetList>,
     skew_ms: Option<i32>,
     lose_response: Option<AimedRequest>,
@@ -294,8 +297,15 @@ enum RawSwitchValue {
     Mode,
 }
 
+/// The value of the `bucket` key.
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum RawBucketValue {
+    Down,
+}
+
 const ACTIONS: &str = "kill, stop, pause, restart, join, cut, delay, throttle, disk, unplug, flip, replace, \
-                    switch, clock, lose_response, none";
+                    switch, bucket, clock, lose_response, none";
 /// The default of `wait_s`.
 const WAIT_S: f64 = 15.0;
 /// The upper bound on a fault's start time and duration.
@@ -344,6 +354,10 @@ impl RawFault {
             (self.flip.take(), FaultKind::Flip),
             (self.replace.take(), FaultKind::Replace),
             (cluster, FaultKind::Switch),
+            (
+                self.bucket.take().map(|RawBucketValue::Down| TargetList(Vec::new())),
+                FaultKind::BucketOutage,
+            ),
             (self.clock.take(), FaultKind::Clock { skew_ms: self.skew_ms.unwrap_or(0) }),
         ];
         let mut given = given

@@ -281,6 +281,10 @@ impl Experiment {
         !self.topology.regions.is_empty() || self.faults.iter().any(Fault::affects_ensemble_links)
     }
 
+    pub fn needs_bucket(&self) -> bool {
+        self.faults.iter().any(|it| it.kind == FaultKind::BucketOutage)
+    }
+
     /// Whether a fault changes a wall clock.
     pub fn skews_clocks(&self) -> bool {
         self.faults.iter().any(|it| matches!(it.kind, FaultKind::Clock { .. }))

@@ -43,6 +43,10 @@ impl ActiveFaults {
         self.0.is_empty()
     }
 
+    pub(super) fn has(&self, kind: FaultKind) -> bool {
+        self.0.values().any(|it| it.0 == kind)
+    }
+
     /// Oldest first.
     pub(super) fn affecting(&self, server: ServerId) -> impl Iterator<Item = (usize, FaultKind)> {
         let all = self.0.iter().filter(move |(_, (_, servers))| servers.contains(&server));

@@ -60,6 +60,7 @@ pub(super) fn describe_injected_fault(fault: &Fault, servers: &[ServerId]) -> St
                 fault.aim.as_ref().map(describe_message).unwrap_or_default()
             );
         }
+        FaultKind::BucketOutage => return "took the bucket down".into(),
         FaultKind::None => return "injected no fault".into(),
         FaultKind::Switch => return "started a mode switch".into(),
     };

@@ -377,6 +377,7 @@ impl<'a> FaultInjector<'a> {
                 self.clock_readings.insert(number, readings);
             }
             FaultKind::Disk(_) => self.apply_disk_faults(&injected.servers)?,
+            FaultKind::BucketOutage => self.system.set_bucket_down(true)?,
             FaultKind::Unplug | FaultKind::Flip => self.corrupt_files(fault, &mut injected)?,
             _ => {}
         }
@@ -462,6 +463,16 @@ impl<'a> FaultInjector<'a> {
                         .without_effect
                         .get_or_insert_with(|| "no target read its wall clock".into());
                 }
+            }
+            FaultKind::BucketOutage => {
+                let brokers = self.system.status().await.map(|it| it.brokers).unwrap_or_default();
+                let mut conditions = brokers.iter().flat_map(|it| &it.conditions);
+                if !conditions.any(|it| it.name == conditions::kinds::BUCKET_NOT_OWNED.name) {
+                    let why = "no broker reported the loss of the bucket; lengthen the outage, or \
+                               lower remote.log.manager.task.interval.ms";
+                    injected.without_effect.get_or_insert_with(|| why.into());
+                }
+                self.system.set_bucket_down(lock(&self.active).has(FaultKind::BucketOutage))?;
             }
             FaultKind::Restart
             | FaultKind::Join

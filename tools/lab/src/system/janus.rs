@@ -10,8 +10,8 @@ use async_trait::async_trait;
 use fault_injection::{ClockSkewControl, FaultyDisk, Network};
 use health::{Mode, Role, ServerId, Status};
 use local_cluster::{
-    LocalCluster, ServerPaths, ServerSelector, ServerTarget, StartResult, UpOptions,
-    find_binaries_directory,
+    BUCKET_SETTING, LocalCluster, ServerPaths, ServerSelector, ServerTarget, StartResult,
+    UpOptions, find_binaries_directory,
 };
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -38,6 +38,7 @@ pub struct JanusCluster {
     session_ms: u32,
     /// Whether the experiment switches between ZooKeeper mode and raft mode.
     switches: bool,
+    has_bucket: bool,
     topology: RegionTopology,
     /// The cluster's temporary directory, deleted on drop.
     _folder: TempDir,
@@ -74,8 +75,11 @@ impl JanusCluster {
             port: Some(0),
             set: set.into_iter().collect(),
         };
-        let base = Self::with_options(options, experiment.needs_disk_fault_injection())?;
+        let mut base = Self::with_options(options, experiment.needs_disk_fault_injection())?;
         let mut cluster = base.cluster;
+        if experiment.needs_bucket() {
+            base.options.set.push((BUCKET_SETTING.into(), cluster.create_bucket()?));
+        }
         if experiment.needs_proxies() {
             cluster = cluster.with_network_faults();
         }
@@ -89,7 +93,14 @@ impl JanusCluster {
         let set = base.options.set.iter().rev().find(|(key, _)| key == SESSION);
         let session_ms = set.and_then(|(_, value)| value.parse().ok()).unwrap_or(session_ms);
         let (switches, topology) = (experiment.switches_the_mode(), experiment.topology.clone());
-        Ok(Self { cluster, session_ms, switches, topology, ..base })
+        Ok(Self {
+            cluster,
+            session_ms,
+            switches,
+            has_bucket: experiment.needs_bucket(),
+            topology,
+            ..base
+        })
     }
 
     /// Configures a cluster without network or clock faults, and does not start it.
@@ -107,6 +118,7 @@ impl JanusCluster {
             session_ms: DetectionTimeout::from_settings(&options.set, "", SESSION, 3000).ms,
             options,
             switches: false,
+            has_bucket: false,
             topology: RegionTopology::default(),
             _folder: folder,
         })
@@ -115,6 +127,10 @@ impl JanusCluster {
     /// Formats and starts the servers, without waiting until they are ready. The result reserves
     /// their ports.
     pub async fn launch(&self) -> Result<StartResult> {
+        // Tearing a cluster down deletes its bucket.
+        if self.has_bucket {
+            self.cluster.create_bucket()?;
+        }
         self.cluster.up_without_waiting(&self.options).await
     }
 
@@ -204,6 +220,7 @@ impl SystemUnderTest for JanusCluster {
                 disk::set_fault(&disk, None)?;
             }
         }
+        self.cluster.set_bucket_down(false)?;
         self.cluster.down().await?;
         self.cluster.network().into_iter().for_each(Network::stop_proxies_and_clear_links);
         self.cluster.wipe().await
@@ -284,6 +301,10 @@ impl SystemUnderTest for JanusCluster {
         self.cluster.wall_clock(server)
     }
 
+    fn set_bucket_down(&self, is_down: bool) -> Result<()> {
+        self.cluster.set_bucket_down(is_down)
+    }
+
     async fn replace_broker(&self, server: ServerId) -> Result<()> {
         self.cluster.replace_broker(server.id).await.map(drop)
     }
@@ -316,6 +337,12 @@ impl SystemUnderTest for JanusCluster {
     }
 
     fn settings(&self) -> Vec<(String, String)> {
-        self.options.set.clone()
+        // That directory is another in each run.
+        self.options
+            .set
+            .iter()
+            .filter(|it| !self.has_bucket || it.0 != BUCKET_SETTING)
+            .cloned()
+            .collect()
     }
 }

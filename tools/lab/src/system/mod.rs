@@ -158,6 +158,11 @@ pub trait SystemUnderTest: Send + Sync {
         None
     }
 
+    /// Begins or ends an outage of the bucket of tiered storage.
+    fn set_bucket_down(&self, _is_down: bool) -> Result<()> {
+        bail!("this system has no bucket")
+    }
+
     /// Replaces a broker with a new one, and moves its replicas.
     async fn replace_broker(&self, server: ServerId) -> Result<()> {
         bail!("this system does not support replacing {server}")

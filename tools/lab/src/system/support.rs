@@ -66,6 +66,10 @@ fn unsupported_action_reason(
             "broker replacement and mode switching are only supported for Janus clusters",
         ),
         (
+            kind == FaultKind::BucketOutage && (system.mode().is_none() || experiment.standby),
+            "a bucket outage needs a Janus cluster that the lab starts, without a standby",
+        ),
+        (
             kind == FaultKind::Replace && experiment.needs_proxies(),
             "broker replacement cannot be combined with network faults; use separate experiments",
         ),
