@@ -109,7 +109,8 @@ impl Command {
                 | TierCommand::Rotate { .. }
                 | TierCommand::Claim { .. }
                 | TierCommand::Attach { .. },
-            ) => RELEASE_0_5,
+            )
+            | Self::Mirror(MirrorCommand::ElectForTieredTruncation { .. }) => RELEASE_0_5,
             Self::UpdateFeatures(_)
             | Self::Recover(RecoveryCommand::ClearIsr { .. } | RecoveryCommand::Restore(_))
             | Self::ElectReplica { .. } => DATA_SAFETY,

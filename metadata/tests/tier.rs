@@ -1,18 +1,21 @@
 //! Tests the controller's decisions about tiers, and pins the encoding of their records.
 
+#![allow(clippy::disallowed_methods, reason = "the golden file is one")]
+
 use std::fmt::Write;
 use std::time::Duration;
 
 use metadata::contract::broker;
 use metadata::control::{
-    AlterConfigs, ConfigOperation, CreateTopic, PartitionLeader, TierCommand, TopicSelector,
+    AlterConfigs, ConfigOperation, CreateTopic, MirrorChange, MirrorCommand, PartitionLeader,
+    TierCommand, TopicSelector,
 };
 use metadata::features::LATEST;
 use metadata::recovery::recovered_records;
 use metadata::{
     Broker, BucketTokens, ClusterImage, Command, CommandResult, ConfigResource, ControllerSettings,
-    FeatureLevels, LastBatch, ManifestId, ManifestSummary, OldestObject, Record, Tier, TierState,
-    Uuid, codec, decide,
+    FeatureLevels, LastBatch, ManifestId, ManifestSummary, MirrorSource, OldestObject, Record,
+    Tier, TierState, Uuid, codec, decide,
 };
 
 const TOPIC: Uuid = Uuid::from_u128(7);
@@ -175,7 +178,7 @@ fn no_prefix_of_a_verification_lets_the_old_leader_epoch_rely_on_the_tier() {
         assert!(!image.tiers[&TIER].is_verified_in(0));
         image.apply(&record);
     }
-    let leader_epoch = image.partition("t", 0).unwrap().leader_epoch;
+    let leader_epoch = image.partition(&"t".into(), 0).unwrap().leader_epoch;
     assert!(leader_epoch >= 50 && image.tiers[&TIER].is_verified_in(leader_epoch));
     assert_eq!(offsets(&image), (0, 300));
 }
@@ -204,6 +207,29 @@ fn a_tier_is_attached_once_and_before_its_topic_exists() {
 }
 
 #[test]
+fn a_mirror_truncates_above_its_tier_or_gives_all_of_it_up() {
+    let mut image = tiered();
+    let source = MirrorSource { cluster_id: "other".into(), topic: "t".into(), topic_id: TIER };
+    let change =
+        MirrorChange::TakeOver { topic_id: TOPIC, promoted: None, name: "dr".into(), source };
+    execute(&mut image, &Command::Mirror(MirrorCommand::Change(change)));
+    assert!(plan(&image, &Command::Mirror(MirrorCommand::ElectForTruncation(leader(0)))).is_err());
+    let state_after = |offset| {
+        let mut image = image.clone();
+        plan(&image, &truncation(offset)).ok()?.iter().for_each(|it| image.apply(it));
+        Some(image.tiers[&TIER].state)
+    };
+    assert_eq!(
+        [100, 99, 0].map(state_after),
+        [Some(TierState::Active), None, Some(TierState::Stray)]
+    );
+}
+
+fn truncation(offset: i64) -> Command {
+    Command::Mirror(MirrorCommand::ElectForTieredTruncation { leader: leader(0), offset })
+}
+
+#[test]
 fn golden_bytes() {
     let (tier, token) = (Tier::clone(&tiered().tiers[&TIER]), Uuid::from_u128(1));
     let states = [
@@ -229,8 +255,10 @@ fn golden_bytes() {
         TierCommand::Claim { token },
         TierCommand::Attach { topic: topic("t", TOPIC, &[]), tiers: vec![(0, TIER)] },
     ];
-    let commands =
-        commands.map(Command::Tier).into_iter().chain([commit(0, Some(1), manifest(0, 2, 3))]);
+    let commands = commands
+        .map(Command::Tier)
+        .into_iter()
+        .chain([commit(0, Some(1), manifest(0, 2, 3)), truncation(1)]);
 
     let mut text = format!("fingerprint {fingerprint:016x}\n");
     let mut line = |kind: &str, bytes: &[u8]| {

@@ -76,7 +76,10 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "admin-client bucket config connection grpc kafka metadata mirror partition-log records \
          startup",
     ),
-    ("mirror", "admin-client config kafka metadata mirror-protocol records telemetry"),
+    (
+        "mirror",
+        "admin-client config kafka metadata mirror-protocol records telemetry tier-protocol",
+    ),
     ("container", "admin-client config kafka"),
     ("application-history", "admin-client fault-injection health history kafka records"),
     (

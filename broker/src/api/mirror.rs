@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt, stream};
 use kafka::ErrorCode;
-use metadata::control::{CreateTopic, MirrorCommand, PartitionLeader};
+use metadata::control::{CreateTopic, MirrorCommand, PartitionLeader, enables_tiering};
 use metadata::features::RELEASE_0_4;
 use metadata::{ClusterImage, Command, Mirror, Uuid};
 use mirror_protocol::{
-    Append, Failure, LogPosition, MirrorRequest, MirrorResponse, NewTopic, Outcome, PartitionId,
-    Probe, Truncation,
+    Append, BatchIdentity, Failure, Inspection, LogPosition, MirrorRequest, MirrorResponse,
+    NewTopic, Outcome, PartitionId, Probe, Truncation,
 };
 use tokio::time::timeout;
 
@@ -18,10 +19,13 @@ use super::RequestContext;
 use super::error::ApiError;
 use super::forward::{DEFAULT_TIMEOUT, catch_up_and_load_image, forward};
 use super::lookup::{find_replica, find_topic};
+use super::tier::check_may_enable;
 use crate::blocking;
 use crate::broker::Broker;
 use crate::control::Requester;
-use crate::replica::{Copied, Partition, ProduceCompletion, ReplicaError};
+use crate::replica::{
+    Copied, Partition, ProduceCompletion, ReplicaError, ReplicaManager, TieredBatch,
+};
 
 /// How long an append waits for replication. It is short, because the copier's next append for the
 /// other partitions waits too.
@@ -30,6 +34,7 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
 const DELETION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The highest offset at which a log may restart. A batch header allows no higher one.
 const OFFSET_MAX: i64 = i64::MAX - (1 << 32);
+const TIER_READS_AT_ONCE: usize = 16;
 
 pub(super) async fn mirror(context: RequestContext, request: MirrorRequest) -> MirrorResponse {
     handle(context, request).await.unwrap_or_else(|error| MirrorResponse::Failed(failure(error)))
@@ -62,6 +67,7 @@ async fn handle(
             MirrorResponse::Listed(former.map(|it| Mirror::clone(it)).collect())
         }
         MirrorRequest::Create(topics) => {
+            check_may_enable(&context, topics.iter().any(|it| enables_tiering(&it.configs)))?;
             submit(&context, topics.into_iter().map(|it| creation(it, -1))).await
         }
         MirrorRequest::CreateReplicated(topic, replication_factor) => {
@@ -108,12 +114,30 @@ async fn inspect(
     image: Arc<ClusterImage>,
     probes: Vec<Probe>,
 ) -> Result<MirrorResponse, ApiError> {
+    let replicas = broker.replicas.clone();
     let inspected = blocking::run(move || {
         let each =
             probes.iter().map(|it| find(&broker, &image, it.partition)?.inspect(it.batch_at));
-        each.map(|it| it.map_err(failure)).collect()
+        Vec::from_iter(each)
     });
-    Ok(MirrorResponse::Inspected(inspected.await.map_err(|_| ErrorCode::UnknownServerError)?))
+    let inspected = inspected.await.map_err(|_| ErrorCode::UnknownServerError)?;
+    let completed = stream::iter(inspected).map(|it| with_tiered_batch(&replicas, it));
+    Ok(MirrorResponse::Inspected(
+        completed.buffered(TIER_READS_AT_ONCE).map(|it| it.map_err(failure)).collect().await,
+    ))
+}
+
+async fn with_tiered_batch(
+    replicas: &ReplicaManager,
+    inspected: Result<(Inspection, Option<TieredBatch>), ReplicaError>,
+) -> Result<Inspection, ReplicaError> {
+    let (mut inspection, tiered) = inspected?;
+    if let Some((tier, offset)) = tiered {
+        let store = replicas.disks().required_tier_store()?;
+        let header = store.batch_at(&*store.manifest(&tier).await?, offset).await?;
+        inspection.batch = Some(BatchIdentity::of(&header));
+    }
+    Ok(inspection)
 }
 
 async fn append(
@@ -213,6 +237,10 @@ async fn truncate(
     if offset < 0 {
         return Err(ReplicaError::OffsetOutOfRange.into());
     }
+    let tier = partition.tier();
+    if tier.as_ref().is_some_and(|it| (1..it.end_offset).contains(&offset)) {
+        return Err(ReplicaError::MirrorChanged.into());
+    }
     let (replicas, staged) = (broker.replicas.clone(), partition.clone());
     let saved = blocking::run(move || -> Result<(), ApiError> {
         let (plan, high_watermark) = staged.plan_mirror_truncation(leader_epoch, offset)?;
@@ -228,8 +256,11 @@ async fn truncate(
         Ok(())
     });
     saved.await.map_err(|_| ErrorCode::UnknownServerError)??;
-    let command =
-        Command::Mirror(MirrorCommand::ElectForTruncation(leader(broker, id, leader_epoch)));
+    let leader = leader(broker, id, leader_epoch);
+    let command = Command::Mirror(match tier {
+        Some(_) => MirrorCommand::ElectForTieredTruncation { leader, offset },
+        None => MirrorCommand::ElectForTruncation(leader),
+    });
     let controller = &broker.membership.controller;
     let elected = controller.submit_one(command, &Requester::broker(), DEFAULT_TIMEOUT).await?;
     if elected.is_err() || partition.offsets()?.log_end_offset > offset {

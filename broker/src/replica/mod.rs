@@ -75,7 +75,7 @@ pub use isr::{IsrManager, IsrOptions};
 pub use maintenance::{Maintenance, MaintenanceOptions};
 pub use partition::{
     AckCondition, Copied, FetchResult, LeaderAppended, LeaderLogStart, LedTier, LogEnding,
-    Partition, PartitionFetch, Reader, ReplicaMetrics,
+    Partition, PartitionFetch, Reader, ReplicaMetrics, TieredBatch,
 };
 pub use repair::{ANY_REPLICA, Repairer, read_intact_batches};
 pub use replicas::{LeadershipChange, ReplicaManager, ReplicaManagerOptions};

@@ -110,6 +110,10 @@ fn resolve(broker: &DynamicSettings, image: &ClusterImage, topic: &str) -> Topic
         log,
         min_isr: topic.min_insync_replicas.max(1) as usize,
         mirror,
-        tiering: topic.tiering,
+        tiering: TieringSettings {
+            // The records of a stopped mirror may yet be truncated.
+            uploads: topic.tiering.uploads && !matches!(mirror, Some(MirrorState::Stopped(_))),
+            ..topic.tiering
+        },
     }
 }

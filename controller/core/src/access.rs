@@ -242,7 +242,9 @@ fn may_submit(peer: Peer, command: &Command) -> bool {
         | Command::CompareLogs { broker, .. }
         | Command::RecordDeletion { broker, .. } => is(Role::Broker, *broker),
         Command::Mirror(
-            MirrorCommand::RestartLog { leader, .. } | MirrorCommand::ElectForTruncation(leader),
+            MirrorCommand::RestartLog { leader, .. }
+            | MirrorCommand::ElectForTruncation(leader)
+            | MirrorCommand::ElectForTieredTruncation { leader, .. },
         ) => is(Role::Broker, leader.broker),
         Command::Tier(it) => match it.leader() {
             Some(leader) => is(Role::Broker, leader.broker),

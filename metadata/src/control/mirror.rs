@@ -11,20 +11,18 @@
 //! - A truncation elects the same leader uncleanly, once that has saved the records as a stray. The
 //!   followers keep theirs as after any unclean election, but stay in the ISR, so the loss of the
 //!   leader's disk is an ordinary failover.
+//! - A tier is never truncated. It becomes a stray as a whole, and the log is emptied.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::state::CommandContext;
-use super::{
-    CommandResult, CreateTopic, PartitionLeader, partition, replica_states, tier_settings, topic,
-};
+use super::{CommandResult, CreateTopic, PartitionLeader, partition, replica_states, tier, topic};
 use crate::{
-    ClusterImage, ConfigResource, ControlError, LogFacts, Mirror, MirrorSource, MirrorState,
-    Partition, Record, StopReason, Topic, is_internal_topic,
+    ClusterImage, ControlError, LogFacts, Mirror, MirrorSource, MirrorState, Partition, Record,
+    StopReason, Topic, is_internal_topic,
 };
 
 /// With `janus-mirror.` in front, a mirror's name is a group id.
@@ -48,6 +46,11 @@ pub enum MirrorCommand {
     /// Elects the leader again, uncleanly, so that it may truncate its log. The ISR and the ELR stay,
     /// because their members have every record that the truncation keeps.
     ElectForTruncation(PartitionLeader),
+    /// Like [`Self::ElectForTruncation`], for a partition that has a tier. The log will end at `offset`.
+    ElectForTieredTruncation {
+        leader: PartitionLeader,
+        offset: i64,
+    },
 }
 
 /// A change to the mirror of an existing topic.
@@ -73,17 +76,30 @@ pub(super) fn decide(state: CommandContext<'_>, command: &MirrorCommand) -> Comm
             let before = led_partition(state, leader, |it| it == MirrorState::Following)?;
             let deleted_below = before.states.log.deleted_below.max(*offset);
             let states = before.states.with_log(LogFacts { deleted_below, ..before.states.log });
-            Ok(vec![Partition { states, ..before.with_epochs_bumped_above(0) }.into()])
+            let tier =
+                tier::after_deletion(state.image, (leader.topic_id, leader.partition), *offset);
+            let after = Partition { states, ..before.with_epochs_bumped_above(0) };
+            Ok(tier.into_iter().chain([after.into()]).collect())
         }
-        MirrorCommand::ElectForTruncation(leader) => {
-            let before = led_partition(state, leader, |it| matches!(it, MirrorState::Stopped(_)))?;
-            let mut after = Partition { recovering: true, ..before.with_epochs_bumped_above(0) };
-            replica_states::record_unclean_election(state, &mut after);
-            // The log may continue below the offset at which it was restarted.
-            after.states = after.states.with_log(LogFacts::default());
-            Ok(vec![after.into()])
+        MirrorCommand::ElectForTruncation(leader) => elect_for_truncation(state, leader, None),
+        MirrorCommand::ElectForTieredTruncation { leader, offset } => {
+            elect_for_truncation(state, leader, Some(*offset))
         }
     }
+}
+
+fn elect_for_truncation(
+    state: CommandContext<'_>,
+    leader: &PartitionLeader,
+    offset: Option<i64>,
+) -> CommandResult {
+    let before = led_partition(state, leader, |it| matches!(it, MirrorState::Stopped(_)))?;
+    let tier = tier::after_truncation(state.image, leader, offset)?;
+    let mut after = Partition { recovering: true, ..before.with_epochs_bumped_above(0) };
+    replica_states::record_unclean_election(state, &mut after);
+    // The log may continue below the offset at which it was restarted.
+    after.states = after.states.with_log(LogFacts::default());
+    Ok(tier.into_iter().chain([after.into()]).collect())
 }
 
 /// Checks the name of a mirror.
@@ -105,7 +121,6 @@ fn create(
 ) -> CommandResult {
     let mirror = new_mirror(&request.name, request.id, name, source)?;
     check_never_promoted(state.image, &mirror)?;
-    check_untiered(&request.name, Some(&request.configs))?;
     let mut records = topic::create(state, request)?;
     if !state.image.topics.contains_key(&request.name) && !records.is_empty() {
         // After the partitions, so that `Reconcile` finds it if the creation is interrupted.
@@ -120,18 +135,6 @@ fn check_never_promoted(image: &ClusterImage, new: &Mirror) -> Result<(), Contro
         true => Err(ControlError::PolicyViolation(format!(
             "mirror {} has promoted topic {} before; use a mirror with another name",
             new.name, new.topic
-        ))),
-        false => Ok(()),
-    }
-}
-
-fn check_untiered(
-    topic: &str,
-    configs: Option<&BTreeMap<String, String>>,
-) -> Result<(), ControlError> {
-    match configs.is_some_and(tier_settings::is_enabled) {
-        true => Err(ControlError::InvalidConfig(format!(
-            "Remote log storage is unsupported for the mirrored topic {topic}"
         ))),
         false => Ok(()),
     }
@@ -190,8 +193,6 @@ fn apply_change(image: &ClusterImage, change: &MirrorChange) -> CommandResult {
     let mut records = Vec::new();
     if is_writable {
         check_never_promoted(image, &next)?;
-        let configs = image.configs.get(&ConfigResource::Topic(topic.name.clone()));
-        check_untiered(&topic.name, configs.map(|it| &**it))?;
         records.extend(image.former_mirror_record(&topic.name));
     }
     let raised = Vec::from_iter(raised_leader_epochs(image, &next));

@@ -109,6 +109,24 @@ pub(super) fn after_deletion(
     Some(tier.without_offsets_below(offset).into())
 }
 
+/// The record that follows when the log of `leader` is truncated to `offset`. Fails if the truncation
+/// would keep a part of the tier, or was planned without knowing of it.
+pub(super) fn after_truncation(
+    image: &ClusterImage,
+    leader: &PartitionLeader,
+    offset: Option<i64>,
+) -> Result<Option<Record>, ControlError> {
+    let Some(tier) = image.tier_of(leader.topic_id, leader.partition) else { return Ok(None) };
+    match offset.filter(|_| tier.is_verified_in(leader.leader_epoch)) {
+        Some(offset) if offset >= tier.end_offset => Ok(None),
+        Some(0) => {
+            let state = if tier.is_empty() { TierState::Deleted } else { TierState::Stray };
+            Ok(Some(Tier { state, ..Tier::clone(tier) }.into()))
+        }
+        _ => Err(ControlError::InvalidRequest("the truncation would split the tier".into())),
+    }
+}
+
 /// The records that delete the `tiers`.
 pub(super) fn deletions<'a>(
     tiers: impl Iterator<Item = &'a Arc<Tier>>,

@@ -67,11 +67,6 @@ pub(super) fn check_topic(
             "Remote log storage is unsupported for the internal topic {topic}"
         ));
     }
-    if image.mirror_of(topic).is_some_and(|it| !it.state.is_promoted()) {
-        return invalid(format!(
-            "Remote log storage is unsupported for the mirrored topic {topic}"
-        ));
-    }
     if settings.compact {
         return invalid("Remote log storage is unsupported for the compacted topics".into());
     }

@@ -1,8 +1,10 @@
 //! Tiered topics under the operations of a cluster.
 
-use tests::{Mode, eventually, with_cluster, with_cluster_in};
+use std::path::PathBuf;
 
-use super::{TIERED, local_bytes, read, settings, wait_until_tiered, write};
+use tests::{BackgroundProcess, Cluster, Mode, eventually, with_cluster, with_cluster_in};
+
+use super::{TIERED, local_bytes, read, settings, status, wait_until_tiered, write};
 
 #[test]
 #[ignore = "make soak"]
@@ -29,25 +31,64 @@ fn soak_a_new_replica_copies_only_the_local_log_and_leads_after_a_mode_switch() 
     });
 }
 
+fn source_file(source: &Cluster) -> PathBuf {
+    let file = source.scratch_dir().join("source.properties");
+    std::fs::write(&file, format!("bootstrap.servers={}", source.bootstrap)).unwrap();
+    file
+}
+
+fn start_copier(source: &Cluster, target: &Cluster, words: &str) -> BackgroundProcess {
+    let run = target.janus(&format!("mirror run {words} --topics orders --source"));
+    run.argument(source_file(source)).start()
+}
+
+fn wait_until_equal(source: &Cluster, target: &Cluster) {
+    let records = read(source, "orders");
+    eventually("the mirror has the records of its source", || {
+        let exists = target.janus("topics describe orders").run().status.success();
+        (exists && read(target, "orders") == records).then_some(())
+    });
+}
+
 #[test]
 #[ignore = "make soak"]
-fn soak_a_mirror_copies_the_tiered_records_of_its_source() {
-    with_cluster(&settings(&["--tiered"]), |source| {
-        source.create_topic("orders", 1, &TIERED);
-        write(source, "orders", 1, 8);
-        wait_until_tiered(source, "orders");
-        let records = read(source, "orders");
-        with_cluster_in(source.mode, &settings(&[]), |target| {
-            let file = target.scratch_dir().join("source.properties");
-            std::fs::write(&file, format!("bootstrap.servers={}", source.bootstrap)).unwrap();
-            let _copier =
-                target.janus("mirror run standby --topics orders --source").argument(file).start();
-            eventually("the mirror has every record", || {
-                let exists = target.janus("topics describe orders").run().status.success();
-                (exists && read(target, "orders") == records).then_some(())
+fn soak_a_tiered_mirror_follows_a_tiered_source_through_a_failover_and_a_failback() {
+    with_cluster(&settings(&["--tiered"]), |old| {
+        old.allow_logged_error("stopped replicating");
+        old.create_topic("orders", 1, &TIERED);
+        write(old, "orders", 1, 8);
+        wait_until_tiered(old, "orders");
+        with_cluster_in(old.mode, &settings(&["--tiered", "log.local.retention.bytes=1"]), |new| {
+            let copier = start_copier(old, new, "standby --tiered");
+            wait_until_equal(old, new);
+            wait_until_tiered(new, "orders");
+            old.janus_json("topics delete-records orders --partition 0 --before 300 --yes");
+            wait_until_equal(old, new);
+            assert_eq!(status(new, "orders")["tiers"][0]["start_offset"], 300);
+
+            // The old cluster tiers records that the new one never gets.
+            drop(copier);
+            write(old, "orders", 2, 4);
+            wait_until_tiered(old, "orders");
+            let given_up = read(old, "orders");
+            new.janus_json("mirror failover standby --yes");
+            write(new, "orders", 3, 4);
+            wait_until_tiered(new, "orders");
+
+            let _copier = start_copier(new, old, "back --existing");
+            let resume = format!("mirror resume back --source {}", source_file(new).display());
+            eventually("the topic is a stopped mirror", || {
+                old.janus(&resume).run().stderr.contains("with its tier of").then_some(())
             });
-            let described = target.janus_json("topics describe orders").to_string();
-            assert!(!described.contains("remote.storage"), "{described}");
+            old.janus_json(&format!("{resume} --yes"));
+            wait_until_equal(new, old);
+            let tiers = eventually("the partition has a new tier", || {
+                status(old, "orders")["tiers"].as_array().filter(|it| it.len() == 2).cloned()
+            });
+            let stray = tiers.iter().find(|it| it["state"] == "stray").unwrap();
+            old.janus_json("tier restore orders --as given-up");
+            let restored = read(old, "given-up");
+            assert!(!restored.is_empty() && given_up.starts_with(&restored), "{stray}");
         });
     });
 }

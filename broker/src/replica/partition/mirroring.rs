@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use metadata::MirrorState;
+use metadata::{MirrorState, Tier};
 use mirror_protocol::{
     Access, Append, BatchIdentity, Inspection, LAST_BATCH, LogPosition, OPEN_TRANSACTIONS_MAX,
 };
@@ -45,6 +45,9 @@ pub(super) struct StagedTruncation {
     offset: i64,
     log_end_offset: i64,
 }
+
+/// A tier, and an offset of the batch.
+pub type TieredBatch = (Arc<Tier>, i64);
 
 /// The outcome of a copier's append.
 pub enum Copied {
@@ -103,8 +106,9 @@ impl State {
         }
     }
 
-    fn check_copier_may_write(&self, leader_epoch: i32) -> Result<(), ReplicaError> {
+    fn check_copier_may_write(&self, leader_epoch: i32, disks: &Disks) -> Result<(), ReplicaError> {
         self.replica.leader_in_epoch(leader_epoch.max(0))?;
+        self.check_tier_allows_clients(disks)?;
         match self.mirroring {
             Mirroring::Following => Ok(()),
             _ => Err(ReplicaError::MirrorChanged),
@@ -120,7 +124,10 @@ impl State {
             Mirroring::Stopped(_) => (Access::Nobody, offsets.log_end_offset),
             Mirroring::Promoted { epoch, completed_in } => (
                 if completed_in == leader_epoch { Access::Clients } else { Access::Nobody },
-                log.mirrored_end_offset(epoch),
+                // A tier does not show where an epoch begins.
+                Some(log.mirrored_end_offset(epoch))
+                    .filter(|it| *it > log.local_start_offset())
+                    .unwrap_or(offsets.log_start_offset),
             ),
         };
         Ok(LogPosition {
@@ -154,12 +161,17 @@ impl Partition {
         matches!(self.lock_keeping_idle().mirroring, Mirroring::Following | Mirroring::Stopped(_))
     }
 
-    /// Describes the leader's log. Blocks if `batch_at` asks for a batch.
-    pub fn inspect(self: &Arc<Self>, batch_at: Option<i64>) -> Result<Inspection, ReplicaError> {
+    /// Describes the leader's log. Blocks if `batch_at` asks for a batch. If only the tier has that
+    /// batch, the caller must read it.
+    pub fn inspect(
+        self: &Arc<Self>,
+        batch_at: Option<i64>,
+    ) -> Result<(Inspection, Option<TieredBatch>), ReplicaError> {
         let mut state = self.lock_and_clear_idle();
         state.complete_promotion(&self.disks);
         self.request_flush_if_due(&mut state);
         let position = state.position()?;
+        state.check_tier_allows_clients(&self.disks)?;
         state.check_transaction_state_complete(&self.disks)?;
         let mut open_transactions = Vec::new();
         if position.last_stable_offset < position.log_end_offset {
@@ -170,20 +182,27 @@ impl Partition {
             open_transactions.truncate(OPEN_TRANSACTIONS_MAX);
         }
         let is_end_final = state.replica.leader_in_epoch(-1)?.have_electable_followers_fetched();
+        let local_start_offset = state.log.as_ref().map_or(0, Log::local_start_offset);
+        let tier = state.tier().cloned();
         drop(state);
         let offsets = position.log_start_offset..position.log_end_offset;
         let offset = batch_at.map(|it| match it {
             LAST_BATCH => offsets.end - 1,
             offset => offset.max(offsets.start),
         });
-        let batch = offset.filter(|it| offsets.contains(it)).map(|offset| {
+        let offset = offset.filter(|it| offsets.contains(it));
+        let tiered = tier.zip(offset.filter(|it| *it < local_start_offset));
+        let batch = offset.filter(|_| tiered.is_none()).map(|offset| {
             let header = self.batch_at(offset).ok_or_else(|| {
                 self.schedule_scan(offset);
                 ReplicaError::Storage(format!("cannot read the batch at offset {offset}"))
             });
             header.map(|it| BatchIdentity::of(&it))
         });
-        Ok(Inspection { position, batch: batch.transpose()?, open_transactions, is_end_final })
+        Ok((
+            Inspection { position, batch: batch.transpose()?, open_transactions, is_end_final },
+            tiered,
+        ))
     }
 
     /// Appends a copier's batches with acks=all.
@@ -194,7 +213,7 @@ impl Partition {
         (completion, slot): (&Arc<ProduceCompletion>, usize),
     ) -> Result<Copied, ReplicaError> {
         let mut state = self.lock_and_clear_idle();
-        state.check_copier_may_write(append.leader_epoch)?;
+        state.check_copier_may_write(append.leader_epoch, &self.disks)?;
         if state.log_end_offset() != append.log_end_offset
             && !mutants::active(Mutant::MirrorAppendsUnconditionally)
         {
@@ -221,7 +240,7 @@ impl Partition {
     /// Deletes the committed records that the source has deleted, and returns the new position.
     pub fn follow_source_start(&self, append: &Append) -> Result<LogPosition, ReplicaError> {
         let mut state = self.lock_and_clear_idle();
-        state.check_copier_may_write(append.leader_epoch)?;
+        state.check_copier_may_write(append.leader_epoch, &self.disks)?;
         let offset = append.source_start_offset.min(state.replica.high_watermark());
         state.delete_below(&self.disks, offset, RemovalReason::SourceLogStart)?;
         state.position()

@@ -40,7 +40,7 @@ use util::locks;
 pub use self::appending::AckCondition;
 pub(super) use self::flushing::PlannedFlush;
 pub use self::log_start::LeaderLogStart;
-pub use self::mirroring::Copied;
+pub use self::mirroring::{Copied, TieredBatch};
 pub use self::reading::{FetchResult, PartitionFetch, Reader};
 use self::state::{State, offline_error, perform_effect};
 pub use self::uploading::{LedTier, LogEnding};

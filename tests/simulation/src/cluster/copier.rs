@@ -25,6 +25,7 @@ pub(super) async fn run(spec: MirrorSpec, brokers: Vec<String>) {
         groups: Selection::default(),
         prefix: MirrorSpec::PREFIX.into(),
         takes_over: false,
+        is_tiered: false,
         bytes_per_second: None,
     };
     let cluster = Bootstrap::plaintext(brokers.join(","));

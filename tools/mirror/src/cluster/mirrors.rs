@@ -8,9 +8,10 @@ use metadata::Mirror;
 use metadata::control::MirrorChange;
 use metadata::features::{JANUS_VERSION, RELEASE_0_5};
 use mirror_protocol::{
-    Append, Inspection, LogPosition, MirrorRequest, MirrorResponse, NewTopic, Outcome, Probe,
-    Truncation,
+    Append, Failure, Inspection, LogPosition, MirrorRequest, MirrorResponse, NewTopic, Outcome,
+    Probe, Truncation,
 };
+use tier_protocol::{TierRequest, TierResponse, TierStatus};
 
 use super::{Cluster, Located};
 use crate::error::{MirrorError, Result, check};
@@ -29,8 +30,7 @@ impl Cluster {
         }
     }
 
-    /// The promoted topics of a mirror that were deleted or taken over since.
-    pub(crate) async fn former_mirrors(&self, name: &str) -> Result<Vec<Mirror>> {
+    async fn is_at_level_6(&self) -> Result<bool> {
         let request = ApiVersionsRequest {
             client_software_name: "janus".into(),
             client_software_version: env!("CARGO_PKG_VERSION").into(),
@@ -39,7 +39,27 @@ impl Cluster {
         let versions = self.ask_any(&request).await?;
         check(self.side, "read the feature levels", versions.error_code)?;
         let mut features = versions.finalized_features.iter();
-        if !features.any(|it| it.name == JANUS_VERSION && it.max_version_level >= RELEASE_0_5) {
+        Ok(features.any(|it| it.name == JANUS_VERSION && it.max_version_level >= RELEASE_0_5))
+    }
+
+    /// The tiers of all partitions, as one broker knows them.
+    pub(crate) async fn tiers(&self) -> Result<Vec<TierStatus>> {
+        if !self.is_at_level_6().await? {
+            return Ok(Vec::new());
+        }
+        match self.ask_any(&TierRequest::Status).await? {
+            TierResponse::Status(report) => Ok(report.tiers),
+            TierResponse::Failed { error_code, message } => {
+                let failure = Failure::new(error_code.into(), message);
+                Err(MirrorError::of_failure(self.side, "list the tiers", &failure))
+            }
+            _ => Err(MirrorError::incomplete_response(self.side)),
+        }
+    }
+
+    /// The promoted topics of a mirror that were deleted or taken over since.
+    pub(crate) async fn former_mirrors(&self, name: &str) -> Result<Vec<Mirror>> {
+        if !self.is_at_level_6().await? {
             return Ok(Vec::new());
         }
         match self.ask_any(&MirrorRequest::ListFormer(name.into())).await? {

@@ -78,6 +78,14 @@ impl TopicSettings {
         policies.map(str::trim).any(|it| it == "compact").then(|| lifetime_ms.unwrap_or(0))
     }
 
+    pub(crate) fn for_new_topic(&self, is_tiered: bool) -> BTreeMap<String, String> {
+        let mut values = self.values.clone();
+        if is_tiered && self.tombstone_lifetime_ms().is_none() {
+            values.insert(metadata::REMOTE_STORAGE_ENABLE.into(), "true".into());
+        }
+        values
+    }
+
     /// The values that `own` lacks. Equal numbers may be written differently.
     pub(crate) fn changes_to(&self, own: &Self) -> BTreeMap<String, String> {
         let is_same = |a: &str, b: &str| {

@@ -152,6 +152,7 @@ impl MirrorAdmin {
             groups: groups.clone().with_exclusions_of(&copied_groups),
             prefix: prefix_of(&mirrors[0]).to_owned(),
             takes_over: false,
+            is_tiered: false,
             bytes_per_second: None,
         };
         let source = Cluster::new(Side::Source, source, Some(mirrors[0].source.cluster_id.clone()));

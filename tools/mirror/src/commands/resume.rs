@@ -64,6 +64,8 @@ pub struct PlannedTruncation {
     pub partition: i32,
     pub from_offset: i64,
     pub to_offset: i64,
+    /// The size of the partition's tier, if that becomes a stray and everything is copied again.
+    pub tiered_bytes: Option<u64>,
     /// The new log end offset. It is 0 if nothing is kept, which also clears the producer state.
     #[serde(skip)]
     end_offset: i64,
@@ -84,6 +86,10 @@ struct Candidate {
     /// Whether a prefix of the log may be kept, and whether the whole log may.
     keeps_part: bool,
     keeps_all: bool,
+    /// The end and the size of its tier, which can only be given up as a whole.
+    tier: Option<(i64, u64)>,
+    /// Whether a truncation has given up a tier. If it was interrupted, the log lacks those records.
+    has_stray_tier: bool,
 }
 
 impl MirrorAdmin {
@@ -183,7 +189,10 @@ impl MirrorAdmin {
             |name: fn(&Mirror) -> &Arc<str>| Vec::from_iter(mirrors.iter().map(name).cloned());
         let theirs = source.topic_settings(&names(|it| &it.source.topic)).await?;
         let own = self.target.topic_settings(&names(|it| &it.topic)).await?;
-        let mut candidates = Vec::new();
+        let (mut candidates, mut tiers) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for tier in self.target.tiers().await? {
+            tiers.entry((tier.topic_id, tier.partition)).or_default().push(tier);
+        }
         for (mirror, partitions) in mirrors.iter().zip(self.inspect_settled(mirrors).await?) {
             // A cleaner may have dropped older values in favor of records that are truncated now.
             let settings = [theirs[&mirror.source.topic].clone()?, own[&mirror.topic].clone()?];
@@ -205,7 +214,11 @@ impl MirrorAdmin {
                         "the leader of {own} has not stopped it yet"
                     )));
                 }
+                let tiers = tiers.remove(&(own.id.topic_id, own.id.index)).unwrap_or_default();
+                let active = tiers.iter().find(|it| it.state == "active");
                 candidates.push(Candidate {
+                    tier: active.map(|it| (it.offsets.end, it.size_bytes)),
+                    has_stray_tier: tiers.iter().any(|it| it.state == "stray"),
                     own,
                     inspection,
                     theirs: sources.next(),
@@ -228,7 +241,9 @@ impl MirrorAdmin {
         for candidate in &candidates {
             let own = candidate.inspection.position;
             let theirs = candidate.theirs.as_ref().and_then(|_| ranges.next()).transpose()?;
-            let shared = theirs.filter(|_| candidate.keeps_all).map_or(0..0, |it| {
+            let lacks_tier = candidate.has_stray_tier
+                && theirs.is_some_and(|it| it.start < own.log_start_offset);
+            let shared = theirs.filter(|_| candidate.keeps_all && !lacks_tier).map_or(0..0, |it| {
                 own.log_start_offset.max(it.start)..own.log_end_offset.min(it.end)
             });
             let mut search = Bisection::new(shared);
@@ -346,12 +361,14 @@ impl Candidate {
         if position.log_end_offset == common_end.unwrap_or(0) {
             return None;
         }
-        let end_offset = common_end.filter(|_| self.keeps_part).unwrap_or(0);
+        let tiered_end = self.tier.map_or(0, |it| it.0);
+        let end_offset = common_end.filter(|it| self.keeps_part && *it >= tiered_end).unwrap_or(0);
         Some(PlannedTruncation {
             topic: self.own.topic.clone(),
             partition: self.own.id.index,
             from_offset: end_offset.max(position.log_start_offset),
             to_offset: position.log_end_offset,
+            tiered_bytes: self.tier.filter(|it| it.0 > end_offset && it.1 > 0).map(|it| it.1),
             end_offset,
         })
     }

@@ -64,6 +64,8 @@ pub struct CopierOptions {
     pub prefix: String,
     /// Whether the copier starts by taking over the writable topics that have a selected name.
     pub takes_over: bool,
+    /// Whether the topics that it creates use tiered storage, unless they are compacted.
+    pub is_tiered: bool,
     pub bytes_per_second: Option<u64>,
 }
 

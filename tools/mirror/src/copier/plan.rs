@@ -180,6 +180,7 @@ mod tests {
             groups,
             prefix: String::new(),
             takes_over: true,
+            is_tiered: false,
             bytes_per_second: None,
         };
         let promoted = MirrorState::Promoted { leader_epoch: 1, partitions: 1 };

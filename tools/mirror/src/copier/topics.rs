@@ -140,7 +140,7 @@ async fn create(
             Ok(settings) => new.push(NewTopic {
                 topic: topic.target_name.clone(),
                 partitions: topic.layout.leaders.len() as i32,
-                configs: settings.values.clone(),
+                configs: settings.for_new_topic(copier.options.is_tiered),
                 name: copier.options.name.clone(),
                 source: source_of(copier, topic),
             }),

@@ -158,7 +158,10 @@ fn removed(plan: &ResumePlan) -> impl Iterator<Item = &PlannedTruncation> {
 }
 
 fn offsets(it: &PlannedTruncation) -> String {
-    format!("offsets [{}, {}) of {}-{}", it.from_offset, it.to_offset, it.topic, it.partition)
+    let tier = it.tiered_bytes.map_or(String::new(), |size| {
+        format!(" (with its tier of {}; the partition is copied again)", util::words::bytes(size))
+    });
+    format!("offsets [{}, {}) of {}-{}{tier}", it.from_offset, it.to_offset, it.topic, it.partition)
 }
 
 fn reset(offsets: &[ResetOffset]) -> String {

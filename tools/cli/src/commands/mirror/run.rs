@@ -52,6 +52,9 @@ pub(crate) struct Run {
     /// At the start, make existing topics of the same name read-only mirrors, for `janus mirror resume`
     #[arg(long)]
     existing: bool,
+    /// Create the topics with tiered storage, except compacted ones
+    #[arg(long)]
+    tiered: bool,
     /// Serve /metrics and /healthz over HTTP at this address
     #[arg(long, value_name = "IP:PORT")]
     metrics: Option<SocketAddr>,
@@ -99,6 +102,7 @@ impl Run {
             groups: Selection::new(self.groups, self.exclude_groups),
             prefix: self.prefix.unwrap_or_default(),
             takes_over: self.existing,
+            is_tiered: self.tiered,
             bytes_per_second: self.rate,
         };
         let copier = Arc::new(Copier::start(options, source, target, policy).await?);

@@ -54,7 +54,7 @@ impl Status {
             let losses = if self.verify { verify(&brokers, &reports, tier).await? } else { None };
             anyhow::Ok(Row { tier, losses })
         });
-        let rows: Vec<Row> = rows.buffered(VERIFIED_AT_ONCE).try_collect().await?;
+        let rows: Vec<Row<'_>> = rows.buffered(VERIFIED_AT_ONCE).try_collect().await?;
         if let Some(topic) = self.topic.filter(|_| rows.is_empty()) {
             reports.check_complete()?;
             bail!("topic {topic} does not exist, or is not tiered; see `janus tier status`");
@@ -198,7 +198,7 @@ impl Row<'_> {
 fn print_rows(
     common: &GlobalOptions,
     reports: &Reports,
-    rows: &[Row],
+    rows: &[Row<'_>],
     problems: &[String],
 ) -> Result<()> {
     let brokers = reports.buckets.iter().map(|(id, bucket)| {
