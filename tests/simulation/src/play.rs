@@ -44,6 +44,9 @@ const LOOK_INTERVAL: Time = 5 * SECOND;
 const CLIENTS_MAX: Time = 600 * SECOND;
 /// After this time, no retired log of a healthy partition may be left.
 const RETIRED_MS_MAX: i64 = 8 * 24 * 60 * 60 * 1000;
+/// After the final read, uploads and purges must finish within this time: a lease, and the longest
+/// pause between two attempts.
+const TIER_WORK_MAX: Time = 20 * SECOND;
 /// The interval between checks of the cluster while no fault is due.
 const GLANCE: Time = 500 * MILLISECOND;
 
@@ -75,6 +78,7 @@ pub fn run_scenario(history: &History, mode: Mode) -> ScenarioOutcome {
         cluster,
         evidence: Rc::default(),
         faults: FaultInjector::default(),
+        tiers: judge::TierChecker::default(),
         recovery: 0,
     };
     play.run();
@@ -102,6 +106,7 @@ struct ScenarioRun {
     evidence: Rc<RefCell<CheckerEvidence>>,
     faults: FaultInjector,
     quorum: Option<Rc<RefCell<QuorumChecker>>>,
+    tiers: judge::TierChecker,
     /// The time that a controller needs to load the metadata, if the ensemble is slow.
     load_time: Time,
     /// The longest time so far that the cluster took to become healthy after its faults ended.
@@ -134,6 +139,9 @@ impl ScenarioRun {
         self.evidence.borrow_mut().resume_durability_checks(&self.cluster.metadata.image());
         self.evidence.borrow_mut().damaged.extend(self.faults.corrupt_brokers());
         self.read_all_partitions();
+        if self.history.has_bucket() && !self.has_violation() {
+            self.settle_and_check_tiers();
+        }
         if self.has_violation() {
             return;
         }
@@ -245,6 +253,7 @@ impl ScenarioRun {
             }
             availability.check(&self.faults, &self.cluster, &mut self.evidence.borrow_mut());
             judge::check_mirror(&self.history, &self.cluster, &mut self.evidence.borrow_mut());
+            self.observe_tiers();
             self.start_operator_if_due();
             let calm_since = self.evidence.borrow().calm_since;
             if recovery.0 != calm_since {
@@ -460,6 +469,28 @@ impl ScenarioRun {
             self.report_violation("recovery", "the cluster has not recovered after a resume");
         }
         judge::check_mirror(&self.history, &self.cluster, &mut self.evidence.borrow_mut());
+    }
+
+    fn observe_tiers(&mut self) {
+        let evidence = &mut self.evidence.borrow_mut();
+        self.cluster.metadata.with_image(|image| self.tiers.observe(image, evidence));
+    }
+
+    /// Waits until the uploads and purges are done, and compares the tiers with the final read.
+    fn settle_and_check_tiers(&mut self) {
+        self.observe_tiers();
+        self.tiers.check_final_read(&self.history, &mut self.evidence.borrow_mut());
+        let (history, evidence) = (&self.history, &self.evidence);
+        let metadata = self.cluster.metadata.clone();
+        let unfinished = || {
+            metadata.with_image(|it| judge::find_unfinished_tier(history, it, &evidence.borrow()))
+        };
+        self.cluster.world.run_until(TIER_WORK_MAX, || unfinished().is_none());
+        if let Some(what) = unfinished() {
+            self.report_violation("upload", &what);
+        }
+        self.observe_tiers();
+        self.tiers.check_purges(&mut self.evidence.borrow_mut());
     }
 
     /// Reads every stray, and then lets the time pass after which no retired log may be left. This

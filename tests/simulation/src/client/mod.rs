@@ -19,6 +19,7 @@ mod strays;
 mod streaming;
 mod subscription;
 mod switching;
+mod tiers;
 mod transactions;
 mod wire;
 mod writing;

@@ -160,6 +160,13 @@ impl Client {
             )
             .await?;
         }
+        if self.history.has_bucket() {
+            let is_foreign = {
+                let evidence = self.evidence.borrow();
+                evidence.metadata_lost || evidence.bucket_taken
+            };
+            self.repair_tiers(runbook.metadata_lost || is_foreign).await?;
+        }
         Ok(self.check_cluster_health()?)
     }
 

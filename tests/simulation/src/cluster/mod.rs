@@ -4,6 +4,7 @@
 //! Nodes are numbered in this order: brokers, controllers, ZooKeeper servers, the client node, the
 //! operator node and the copiers.
 
+mod bucket;
 mod controller;
 mod copier;
 mod copies;
@@ -246,6 +247,7 @@ impl Cluster {
         let backup = self.backup();
         servers.for_each(|node| self.wipe_and_format(node));
         self.metadata = MetadataObserver::default();
+        try_with_kernel(|it| it.bucket = Default::default());
         if self.first_mode == Mode::Memory {
             self.control_plane = Box::new(memory::MemoryControlPlane::default());
         }
@@ -297,7 +299,7 @@ impl Cluster {
                 keeps_sent_bytes: |_| false,
                 ..Host::REAL
             };
-            let environment = janus_broker::Environment { host, ..janus_broker::Environment::REAL };
+            let environment = janus_broker::Environment { host, open_bucket: bucket::open };
             self.world.start(node, async move {
                 let stop = Box::pin(wait_for_sigterm(stop));
                 if let Err(error) =

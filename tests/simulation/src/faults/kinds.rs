@@ -2,7 +2,7 @@
 
 use super::node_of;
 use crate::cluster::ClusterLayout;
-use crate::history::{FaultKind, Machine, OperatorFault};
+use crate::history::{BucketFault, FaultKind, Machine, OperatorFault};
 use crate::kernel::NodeId;
 
 /// The process that a fault stops or freezes.
@@ -78,6 +78,8 @@ pub(super) fn affected_resource(
         FaultKind::DiskSize { number: 1, on, .. } => ("first directory", Some(*on)),
         FaultKind::DiskSize { on, .. } => ("second directory", Some(*on)),
         FaultKind::LimitSource(_) => ("source", None),
+        FaultKind::Bucket { fault, on } => (BucketFault::NAMES[*fault as usize].1, *on),
+        FaultKind::TakeBucket => ("owner", None),
         FaultKind::Losses { .. } => ("losses", None),
         FaultKind::Delays { .. } => ("delays", None),
         FaultKind::Clock { of, .. } => ("clock", Some(*of)),

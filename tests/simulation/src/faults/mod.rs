@@ -6,6 +6,7 @@
 //! service manager.
 
 mod availability;
+mod bucket;
 mod corruption;
 mod file_damage;
 mod kinds;
@@ -440,6 +441,10 @@ impl FaultInjector {
                 until,
             }),
             FaultKind::LimitSource(limit) => cluster.world.set_source_limit(Some(*limit)),
+            FaultKind::Bucket { fault, on } => {
+                try_with_kernel(|it| it.bucket.faults.push((*fault, on.as_ref().map(place))));
+            }
+            FaultKind::TakeBucket => self.take_bucket(evidence),
             FaultKind::Losses { per_mille } => cluster.world.set_packet_loss(*per_mille),
             FaultKind::Delays { up_to_ms } => {
                 cluster.world.set_latency((LATENCY.0, up_to_ms * MILLISECOND));
@@ -509,7 +514,11 @@ impl FaultInjector {
                 try_with_kernel(|it| it.repair_link(*fault, place(from), place(to)));
             }
             FaultKind::Distance { .. } => drop(try_with_kernel(|it| it.network.distance.1 = 0)),
-            FaultKind::DelayConnections(_) => {}
+            FaultKind::Bucket { fault, on } => {
+                let ended = (*fault, on.as_ref().map(place));
+                try_with_kernel(|it| it.bucket.faults.retain(|it| *it != ended));
+            }
+            FaultKind::DelayConnections(_) | FaultKind::TakeBucket => {}
             FaultKind::PowerCutDuring { .. }
             | FaultKind::Corrupt { .. }
             | FaultKind::DamageFile { .. }

@@ -70,6 +70,11 @@ impl ManualRecoveryState {
         self.stage != IncidentStage::Closed
     }
 
+    /// Calls the simulated operator.
+    pub(super) fn open(&mut self) {
+        self.stage = IncidentStage::Open;
+    }
+
     /// Tells the simulated operator that a partition has lost more than the failure model allows.
     pub(super) fn report_loss(&mut self) {
         self.runbook.records_lost = true;

@@ -42,6 +42,8 @@ pub enum FaultFamily {
     Mirror,
     /// All servers lose power in turn or are killed, and one broker returns late or gets stuck.
     Outage,
+    /// Tiered topics meet faults of the bucket, lost disks, deletions and metadata recoveries.
+    Tier,
 }
 
 impl FaultFamily {
@@ -121,6 +123,18 @@ impl FaultFamily {
                 Mutant::DistrustTornWrite,
                 Mutant::KeepSpareLogs,
             ],
+            Self::Tier => &[
+                Mutant::UploadAboveLso,
+                Mutant::DeleteLocalBeforeCommit,
+                Mutant::OmitLaterAborts,
+                Mutant::BucketErrorIsOutOfRange,
+                Mutant::LeadBehindTier,
+                Mutant::TrustRecoveredTier,
+                Mutant::ShareFollowsLocalStart,
+                Mutant::TrustLeaderClock,
+                Mutant::JoinWithoutSnapshot,
+                Mutant::IgnoreOwner,
+            ],
         }
     }
 
@@ -147,6 +161,7 @@ impl FaultFamily {
             Self::Queue => &["redelivery", "leader-kept", "queue-recovered"],
             Self::Mirror => &["caught-up", "failover"],
             Self::Outage => &["unclean-recovery"],
+            Self::Tier => &["read-from-tier"],
         }
     }
 }

@@ -42,6 +42,7 @@ const KINDS: &[(&str, Coverage)] = &[
     ("janus-skipped-offset", Coverage::Rare),
     ("truncated-recovery-point", Coverage::Rare),
     ("swap", Coverage::Rare),
+    ("janus-tier", Coverage::Rare),
     ("janus-move", Coverage::Rare),
     ("janus-stray.json", Coverage::Rare),
     ("janus-metadata-checkpoint.previous", Coverage::Rare),

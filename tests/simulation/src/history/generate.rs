@@ -7,7 +7,8 @@
 use super::{
     ClientOperation, ClientScript, FaultFamily, FaultKind, History, Machine, Partition,
     ProducerKind, RepeatedOperation, ScheduledFault, Setting, Topic, expirations, flushing,
-    incidents, links, mirrors, outages, queues, situations, storage, switches, upgrades, workloads,
+    incidents, links, mirrors, outages, queues, situations, storage, switches, tiers, upgrades,
+    workloads,
 };
 use crate::kernel::Random;
 
@@ -45,6 +46,9 @@ const SCRUBBING_ONE_IN: u64 = 4;
 
 /// In one in this many histories, a kill tears a write.
 const TEARS_ONE_IN: u64 = 2;
+
+/// One in this many scenarios of the other families has tiered topics, if its feature level allows.
+const TIERED_ONE_IN: u64 = 8;
 
 /// Optional client behavior in a generated scenario, in addition to producing and consuming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +120,15 @@ const FEATURES: [ClientFeature; 12] = [
 /// Generates a [`History`] (a test scenario) deterministically from a seed. If `family` is `None`,
 /// the seed decides whether the scenario targets a fault family, and which.
 pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
+    let mut history = generate_scenario(seed, family);
+    let mut rng = ScenarioRng(Random::new(seed ^ 0x629a_292a_367c_d507));
+    if rng.one_in(TIERED_ONE_IN) && history.level.is_none() && !history.has_bucket() {
+        tiers::tier_some_topics(&mut rng, &mut history);
+    }
+    history
+}
+
+fn generate_scenario(seed: u64, family: Option<FaultFamily>) -> History {
     let mut first = ScenarioRng(Random::new(seed ^ 0x510e_527f_ade6_82d1));
     let is_storage = first.one_in(STORAGE_ONE_IN) || family.is_some();
     let mut rng = ScenarioRng(Random::new(seed ^ 0xcbbb_9d5d_c105_9ed8));
@@ -128,6 +141,9 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
         true if family == Some(FaultFamily::Queue) => queues::generate(&mut first, seed),
         true if family == Some(FaultFamily::Mirror) => mirrors::generate(&mut first, seed),
         true if family == Some(FaultFamily::Outage) => outages::generate(&mut first, seed),
+        true if family == Some(FaultFamily::Tier) => {
+            tiers::generate(&mut first, seed, is_recommended)
+        }
         true => storage::generate(&mut first, seed, family, is_recommended),
         false => three_broker_scenario(seed),
     };
@@ -144,7 +160,8 @@ pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
         history.overlap |= first.one_in(OVERLAP_ONE_IN);
     }
     let mut rng = ScenarioRng(Random::new(seed ^ 0xa54f_f53a_5f1d_36f1));
-    let needs_latest_level = history.share_groups().next().is_some() || history.mirror.is_some();
+    let needs_latest_level =
+        history.share_groups().next().is_some() || history.mirror.is_some() || history.has_bucket();
     if rng.one_in(UPGRADES_ONE_IN) && !is_recommended && !needs_latest_level {
         upgrades::add_old_feature_level(&mut rng, &mut history);
     }

@@ -26,6 +26,8 @@ mod storage;
 mod storage_text;
 mod switches;
 mod text;
+mod tier_text;
+mod tiers;
 mod upgrades;
 mod workloads;
 
@@ -42,7 +44,7 @@ pub use generate::generate;
 pub use mirror::{MirrorOperation, MirrorSpec};
 pub use text::parse;
 
-pub use crate::kernel::{DiskActivity, LinkFault};
+pub use crate::kernel::{BucketFault, DiskActivity, LinkFault};
 
 /// A test scenario: the complete input of a simulation run.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -335,6 +337,14 @@ pub enum FaultKind {
     DelayConnections(DelayedConnections),
     /// The copiers get no records, as from Kafka with a quota or with slow tiered storage.
     LimitSource(crate::kernel::SourceLimit),
+    /// Affects the requests to the bucket from one broker, or from all.
+    Bucket {
+        fault: BucketFault,
+        on: Option<Machine>,
+    },
+    /// Another cluster writes its token to the bucket. The operator claims the bucket back when the
+    /// fault has ended.
+    TakeBucket,
     /// The wall clock jumps forward by the given time, and back when the fault ends.
     Clock {
         of: Machine,

@@ -162,6 +162,17 @@ impl FamilyParameters {
             FaultFamily::Links | FaultFamily::Queue | FaultFamily::Mirror | FaultFamily::Outage => {
                 any
             }
+            FaultFamily::Tier => Self {
+                kinds: &[
+                    StorageFaultKind::Kill,
+                    StorageFaultKind::LostDisk,
+                    StorageFaultKind::RestoredDisk,
+                    StorageFaultKind::Alternation,
+                ],
+                brokers: &[2, 3, 3, 4],
+                compacted: Some(false),
+                ..replicated
+            },
             FaultFamily::IdleEpochs => Self {
                 kinds: &[
                     StorageFaultKind::CrashLoop,

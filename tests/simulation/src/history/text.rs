@@ -172,6 +172,9 @@ impl Display for FaultKind {
             Self::RollBack(place) => write!(f, "roll-back {place}"),
             Self::Isolate { of, from } => write!(f, "isolate {of} from {from}"),
             Self::LimitSource(limit) => limit.fmt(f),
+            Self::Bucket { fault, on: None } => fault.fmt(f),
+            Self::Bucket { fault, on: Some(on) } => write!(f, "{fault} on {on}"),
+            Self::TakeBucket => f.write_str("take-bucket"),
             Self::Losses { per_mille } => write!(f, "losses {per_mille}"),
             Self::Delays { up_to_ms } => write!(f, "delays {up_to_ms}"),
             Self::DelayConnections(delayed) => delayed.fmt(f),
@@ -508,7 +511,11 @@ impl<'a> LineParser<'a> {
             }
             "upgrade" => FaultKind::Upgrade(self.read()?),
             "downgrade" => FaultKind::Downgrade(self.read()?),
-            other => FaultKind::Operator(self.operator_fault(other)?),
+            "take-bucket" => FaultKind::TakeBucket,
+            other => match self.bucket_fault(other)? {
+                Some(fault) => fault,
+                None => FaultKind::Operator(self.operator_fault(other)?),
+            },
         })
     }
 

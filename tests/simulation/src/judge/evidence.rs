@@ -66,6 +66,8 @@ pub struct CheckerEvidence {
     /// Whether a fault has wiped or replaced a metadata store. ZooKeeper may then hold another
     /// cluster's znodes.
     pub store_tampered: bool,
+    /// Whether another cluster has ever taken the bucket over.
+    pub bucket_taken: bool,
     /// Whether a broker runs on a disk from a backup or another cluster, while unclean recovery is
     /// off and the manual repair is unfinished. If that broker was the last ISR member, it leads
     /// with an outdated log, and its followers stop replicating.

@@ -1,7 +1,7 @@
 //! Checks that Janus never destroys the last copy of a committed record.
 //!
 //! A record may be missing only if injected faults destroyed its last intact copy. If any other
-//! committed record is on no disk, a broker has destroyed it. The checker reads the files itself
+//! committed record is on no disk and in no tier, a broker has destroyed it. The checker reads the files itself
 //! and does not depend on what brokers report.
 
 use std::collections::BTreeSet;
@@ -12,15 +12,14 @@ use metadata::Uuid;
 use records::{RecordIter, batches};
 
 use super::evidence::PartitionEvidence;
+use super::tiers::tiered_records;
 use super::{CheckerEvidence, CleanupPolicy};
 use crate::client::{BATCH_BYTES_MAX, decode_record};
 use crate::cluster::Cluster;
 use crate::history::History;
 
-const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-
 /// A committed record's offset, and the unique number that its producer gave it.
-type CommittedRecord = (i64, u64);
+pub(super) type CommittedRecord = (i64, u64);
 
 /// Reports a violation if a committed record is on no disk. The report replaces any earlier
 /// violation, which is usually a symptom of the loss.
@@ -64,13 +63,17 @@ pub fn exempt_destroyed_records(cluster: &Cluster, evidence: &mut CheckerEvidenc
     }
 }
 
-/// Returns the subset of `records` that is not intact on any broker's disk.
+/// Returns the subset of `records` that is neither in the tier nor intact on any broker's disk.
 fn missing_from_all_disks(
     cluster: &Cluster,
     topic: Uuid,
     log: &PartitionEvidence,
     mut records: BTreeSet<CommittedRecord>,
 ) -> BTreeSet<CommittedRecord> {
+    let place = (topic, log.partition.index);
+    for tiered in cluster.metadata.with_image(|image| tiered_records(image, place)) {
+        records.remove(&tiered);
+    }
     // Look up the topic's current name: `janus strays restore --as` may have renamed it.
     let renamed = cluster.metadata.with_image(|image| image.topic_names.get(&topic).cloned());
     let names = [Some(log.partition.topic.as_str()), renamed.as_deref()].into_iter().flatten();
@@ -91,7 +94,8 @@ fn must_be_retained(log: &PartitionEvidence, history: &History) -> BTreeSet<Comm
     // Only a broker with a wrong clock applies such a retention time, and only to its own replica.
     let outlasts_run = history.topic(&log.partition.topic).is_some_and(|topic| {
         let retention_ms = topic.setting("retention.ms").and_then(|it| it.parse::<u64>().ok());
-        retention_ms >= Some(DAY_MS) && topic.setting("retention.bytes").is_none()
+        retention_ms >= Some(History::LONG_RETENTION_MS)
+            && topic.setting("retention.bytes").is_none()
     });
     if policy.expires && !outlasts_run || policy.compacts {
         return BTreeSet::new();

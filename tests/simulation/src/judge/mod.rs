@@ -20,6 +20,7 @@ mod queues;
 mod quorum;
 mod replicas;
 mod throttling;
+mod tiers;
 mod transactions;
 mod users;
 
@@ -44,6 +45,7 @@ pub use replicas::{
     check_compacted_replicas, check_replicas_match, files_in, is_intact, is_ordered, segments_in,
 };
 pub use throttling::ThrottledReassignments;
+pub use tiers::{TierChecker, find_unfinished_tier};
 pub use transactions::{LogId, ObservedRead, Transaction, TransactionalWrite, check_transactions};
 pub use users::{Access, check_users};
 
@@ -83,7 +85,8 @@ impl CleanupPolicy {
         let created = history.topic(topic).into_iter().flat_map(|it| &it.settings);
         created.chain(altered).fold(Self::default(), |policy, setting| Self {
             expires: policy.expires
-                || setting.key.starts_with("retention.") && setting.value != "-1",
+                || setting.key.starts_with("retention.") && setting.value != "-1"
+                || setting.key == metadata::REMOTE_STORAGE_ENABLE && setting.value == "false",
             compacts: policy.compacts
                 || setting.key == "cleanup.policy" && setting.value.contains("compact"),
         })

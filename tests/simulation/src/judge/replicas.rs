@@ -64,7 +64,7 @@ pub fn check_replicas_match(
             .map(|(id, directory)| (*id, read_batch_fingerprints(directory)))
             .collect();
         let Some(start) = log.found.keys().next() else { continue };
-        let mut first = match CleanupPolicy::of(history, name).expires {
+        let mut first = match CleanupPolicy::of(history, name).expires || history.is_tiered(name) {
             // Start at the highest log start offset, because each replica applies retention
             // independently.
             true => {

@@ -11,6 +11,7 @@ mod delays;
 mod disk;
 mod names;
 mod network;
+mod object_store;
 mod random;
 mod scheduler;
 mod sectors;
@@ -33,6 +34,7 @@ pub use self::disk::DiskFaults;
 pub use self::names::DirectoryEntry;
 pub use self::network::LinkFault;
 use self::network::Network;
+pub use self::object_store::{BucketFault, BucketWrite, ObjectStore};
 pub use self::random::Random;
 use self::sockets::Sockets;
 pub use self::source_limits::SourceLimit;
@@ -59,6 +61,7 @@ pub struct Kernel {
     pub nodes: Vec<Node>,
     pub network: Network,
     pub disk: Disk,
+    pub bucket: ObjectStore,
     /// Whether brokers may sync a whole file system instead of single files.
     pub syncs_file_systems: bool,
     /// A hash of all events, equal for two identical executions.
@@ -119,6 +122,7 @@ impl Kernel {
             nodes: (0..nodes).map(|_| Node::default()).collect(),
             network: Network::default(),
             disk: Disk::new(nodes),
+            bucket: ObjectStore::default(),
             syncs_file_systems: seed % 2 == 1,
             trace: 0xcbf2_9ce4_8422_2325,
             delivered: 0,
