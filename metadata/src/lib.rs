@@ -42,6 +42,7 @@ mod stored;
 pub mod switch;
 pub mod target;
 mod tier;
+mod tier_lookup;
 
 pub use codec::BATCH_BYTES_MAX;
 pub use commit::{CommitError, ControllerEpoch, Offset, Position};

@@ -21,6 +21,7 @@ fn is_removable(record: &Record) -> bool {
         Record::Cluster(_)
             | Record::Mode(_)
             | Record::ProducerIds(_)
+            | Record::Bucket(_)
             | Record::Feature(_)
             | Record::FeatureLevels(_)
             | Record::Lineage(_)

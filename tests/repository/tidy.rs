@@ -7,7 +7,7 @@ use tests::manual::root;
 use crate::sources::{assert_no_violations, cargo, code_lines, contains_word, files, sources};
 
 /// The source files that may call `rename`, each with its reason.
-const RENAMES: [(&str, &str); 8] = [
+const RENAMES: [(&str, &str); 9] = [
     ("common/util/src/atomic_file.rs", "replaces files for all other crates"),
     ("broker/log/src/disk.rs", "the files of logs have their own rules for removal"),
     ("broker/bucket/src/directory/writing.rs", "renames under a lock, and syncs outside it"),
@@ -16,6 +16,7 @@ const RENAMES: [(&str, &str); 8] = [
     ("controller/src/stores.rs", "keeps the log of a previous quorum"),
     ("common/telemetry/src/rotation.rs", "rotates log files"),
     ("common/recorder/src/journal.rs", "rotates the file of recorded events"),
+    ("tools/local-cluster/src/bucket.rs", "moves a bucket away to simulate an outage"),
 ];
 
 /// A longer source file should be split, unless it is generated.

@@ -23,8 +23,6 @@ mod manifest;
 mod object;
 mod owner;
 mod schedule;
-#[cfg(test)]
-mod tests;
 
 pub use continuity::{Continuity, LocalLog, continuity};
 pub use frame::FormatError;

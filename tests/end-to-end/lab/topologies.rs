@@ -67,6 +67,6 @@ fn soak_every_system_reads_a_skewed_clock_and_loses_nothing() {
 #[test]
 #[ignore = "make soak"]
 fn soak_a_leader_kill_during_a_bucket_outage_loses_nothing() {
-    let runs = run_lab_expecting("pass", "bucket-outage --repeats 1 --mode raft,zookeeper", &[]).0;
+    let runs = run_lab_expecting("pass", "bucket-outage --repeats 1 --mode both", &[]).0;
     assert_eq!(runs.len(), 2);
 }

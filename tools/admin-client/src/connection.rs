@@ -29,6 +29,8 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// The `janus.version` whose brokers serve JanusMirror.
 const MIRROR_LEVEL: i16 = 5;
+/// The same for JanusTier.
+const TIER_LEVEL: i16 = 6;
 
 /// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
@@ -170,9 +172,13 @@ impl Connection {
             connection.versions.insert(kafka::ApiKey::JanusEvents.code(), (0, 0));
             connection.versions.insert(kafka::ApiKey::JanusEventHistory.code(), (0, 0));
         }
-        let mut features = served.supported_features.iter();
-        if features.any(|it| &*it.name == "janus.version" && it.max_version >= MIRROR_LEVEL) {
-            connection.versions.insert(kafka::ApiKey::JanusMirror.code(), (0, 0));
+        for (api, level) in
+            [(kafka::ApiKey::JanusMirror, MIRROR_LEVEL), (kafka::ApiKey::JanusTier, TIER_LEVEL)]
+        {
+            let mut features = served.supported_features.iter();
+            if features.any(|it| &*it.name == "janus.version" && it.max_version >= level) {
+                connection.versions.insert(api.code(), (0, 0));
+            }
         }
         Ok(connection)
     }

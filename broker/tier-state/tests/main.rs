@@ -4,7 +4,7 @@ use bytes::Bytes;
 use metadata::{BucketTokens, LastBatch, ManifestId, Tier, TierState, Uuid};
 use records::BatchBuilder;
 
-use crate::*;
+use tier_state::*;
 
 const TIER: Uuid = Uuid::from_u128(1);
 const ID: ManifestId = ManifestId { leader_epoch: 2, sequence: 3, nonce: 4 };
@@ -128,7 +128,7 @@ fn golden_bytes() {
     let line = |(key, bytes): (String, Vec<u8>)| {
         format!("{key} {}\n", String::from_iter(bytes.iter().map(|it| format!("{it:02x}"))))
     };
-    let (path, text) = ("src/format-1.golden", contents.map(line).concat());
+    let (path, text) = ("tests/format-1.golden", contents.map(line).concat());
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &text).unwrap();
     }
