@@ -10,6 +10,6 @@ mod wire;
 
 pub use batch::BatchIdentity;
 pub use messages::{
-    Access, Append, Failure, Inspection, LAST_BATCH, LogPosition, MirrorRequest, MirrorResponse,
-    NewTopic, OPEN_TRANSACTIONS_MAX, Outcome, PartitionId, Probe, Truncation,
+    Access, Append, Failure, IN_TIER, Inspection, LAST_BATCH, LogPosition, MirrorRequest,
+    MirrorResponse, NewTopic, OPEN_TRANSACTIONS_MAX, Outcome, PartitionId, Probe, Truncation,
 };

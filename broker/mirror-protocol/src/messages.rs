@@ -12,6 +12,8 @@ use crate::BatchIdentity;
 
 /// The value of [`Probe::batch_at`] that asks for the last batch of the log.
 pub const LAST_BATCH: i64 = -1;
+/// The mirrored end offset of a promoted log if only its tier has that place, and does not show it.
+pub const IN_TIER: i64 = -1;
 /// How many open transactions an [`Inspection`] lists.
 pub const OPEN_TRANSACTIONS_MAX: usize = 100;
 

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use metadata::{MirrorState, Tier};
 use mirror_protocol::{
-    Access, Append, BatchIdentity, Inspection, LAST_BATCH, LogPosition, OPEN_TRANSACTIONS_MAX,
+    Access, Append, BatchIdentity, IN_TIER, Inspection, LAST_BATCH, LogPosition,
+    OPEN_TRANSACTIONS_MAX,
 };
 use mutants::Mutant;
 use partition_log::stray::SuffixBackupPlan;
@@ -124,10 +125,14 @@ impl State {
             Mirroring::Stopped(_) => (Access::Nobody, offsets.log_end_offset),
             Mirroring::Promoted { epoch, completed_in } => (
                 if completed_in == leader_epoch { Access::Clients } else { Access::Nobody },
-                // A tier does not show where an epoch begins.
-                Some(log.mirrored_end_offset(epoch))
-                    .filter(|it| *it > log.local_start_offset())
-                    .unwrap_or(offsets.log_start_offset),
+                match log.mirrored_end_offset(epoch) {
+                    it if (offsets.log_start_offset + 1..=log.local_start_offset())
+                        .contains(&it) =>
+                    {
+                        IN_TIER
+                    }
+                    it => it,
+                },
             ),
         };
         Ok(LogPosition {

@@ -86,7 +86,7 @@ impl MirrorAdmin {
         .await?;
         let logs = self.make_writable(&mirrors).await?;
         let has_lost = |(name, end): &(&TopicPartition, &i64)| {
-            logs.get(*name).is_none_or(|it| it.mirrored_end_offset < **end)
+            logs.get(*name).is_none_or(|it| (0..**end).contains(&it.mirrored_end_offset))
         };
         if let Some((partition, end)) = settled.ends.iter().find(has_lost) {
             return Err(MirrorError::Rejected(format!(
