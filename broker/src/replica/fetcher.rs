@@ -622,7 +622,7 @@ fn process_partition_data(
             following.finish_last_batch_check(offset, &data)
         }
         ErrorCode::None => append(following, data),
-        ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
+        ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 && !partition.awaits_bucket() => {
             let start = data.log_start_offset;
             tracing::warn!("{}: out of range; the leader starts at offset {start}", partition.id);
             partition

@@ -65,6 +65,7 @@ impl Ownership {
         self.services.membership.images.wait_for_first().await;
         let giving_up = async {
             sleep(STARTUP_WAIT).await;
+            store.lease.end_first_attempt();
             if self.status().was_own.is_none() {
                 store.lease.withhold_tiers(false);
             }
@@ -73,6 +74,7 @@ impl Ownership {
             loop {
                 let problem =
                     self.renew(store).await.unwrap_or_else(|error| Some(error.to_string()));
+                store.lease.end_first_attempt();
                 let interval = self.services.task_interval.min(store.lease.duration / 3);
                 let has_lease = problem.is_none() && store.lease.check().is_ok();
                 self.status().problem = problem;

@@ -16,11 +16,17 @@ pub struct Lease {
     /// When the read began that last found the token, and when the token was written.
     confirmed: Mutex<Option<(Instant, i64)>>,
     withholds_tiers: AtomicBool,
+    is_pending: AtomicBool,
 }
 
 impl Lease {
     pub(crate) fn new(duration: Duration) -> Self {
-        Self { duration, confirmed: Mutex::default(), withholds_tiers: AtomicBool::new(true) }
+        Self {
+            duration,
+            confirmed: Mutex::default(),
+            withholds_tiers: AtomicBool::new(true),
+            is_pending: AtomicBool::new(true),
+        }
     }
 
     pub fn confirm(&self, read_at: Instant, written_ms: i64) {
@@ -46,6 +52,15 @@ impl Lease {
     /// A time that has passed on the clock of the object store.
     pub fn store_clock_ms(&self) -> Option<i64> {
         locks::lock(&self.confirmed).map(|(_, written_ms)| written_ms)
+    }
+
+    /// Whether the broker's first attempt to get the lease is still running.
+    pub fn is_pending(&self) -> bool {
+        self.is_pending.load(Ordering::Acquire)
+    }
+
+    pub fn end_first_attempt(&self) {
+        self.is_pending.store(false, Ordering::Release);
     }
 
     /// Whether every tier counts as unverified, because the whole cluster may have been rolled back.

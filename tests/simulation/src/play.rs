@@ -490,7 +490,9 @@ impl ScenarioRun {
             self.report_violation("upload", &what);
         }
         self.observe_tiers();
-        self.tiers.check_purges(&mut self.evidence.borrow_mut());
+        let evidence = &mut self.evidence.borrow_mut();
+        self.tiers.check_purges(evidence);
+        judge::check_needless_strays(&self.history, &self.cluster, evidence);
     }
 
     /// Reads every stray, and then lets the time pass after which no retired log may be left. This

@@ -293,6 +293,12 @@ impl Partition {
         state.continuity(tier, true).is_ok_and(|it| it == Continuity::Continues)
     }
 
+    /// Whether this replica has a tier, and its starting broker has yet to hear from the bucket. A
+    /// follower that emptied its log now would keep the tiered records as a stray.
+    pub(crate) fn awaits_bucket(&self) -> bool {
+        self.disks.tier_store().is_some_and(|it| it.lease.is_pending()) && self.tier().is_some()
+    }
+
     /// Whether this replica leads, and serves no client because of its tier.
     pub(crate) fn is_withheld_for_tier(&self) -> bool {
         let served = self.lock_keeping_idle().check_serves_as_leader(-1, &self.disks);

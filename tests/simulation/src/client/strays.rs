@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use super::Client;
 use super::reading::decode_batches;
 use super::wire::check_error_code;
-use crate::history::{FaultKind, Machine, Partition};
+use crate::history::{FaultKind, FileDamage, FileKind, Machine, Partition};
 
 /// How many seconds a restored stray may take to become readable.
 const READ_SECONDS_MAX: u32 = 10;
@@ -75,9 +75,18 @@ impl Client {
             }
         }
         let of = Partition { topic: plan.topic, index: stray.partition };
-        let was_corrupted = self.history.faults.iter().any(|it| {
-            matches!(&it.what, FaultKind::Corrupt { of, on: Machine::Broker(id) }
-                if (&*of.topic, of.index, *id as i32) == (&*stray.topic, stray.partition, broker))
+        let was_corrupted = self.history.faults.iter().any(|it| match &it.what {
+            FaultKind::Corrupt { of, on }
+            | FaultKind::DamageFile {
+                damage: FileDamage::Byte | FileDamage::BadSector,
+                kind: None | Some(FileKind::SEGMENT),
+                of,
+                on,
+            } => {
+                (&*of.topic, of.index, *on)
+                    == (&*stray.topic, stray.partition, Machine::Broker(broker as usize))
+            }
+            _ => false,
         });
         let is_corruption = |it: &StepError| it.to_string() == ErrorCode::CorruptMessage.name();
         let (mut offset, mut seconds) = (stray.start_offset, 0);

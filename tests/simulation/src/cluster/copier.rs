@@ -25,7 +25,7 @@ pub(super) async fn run(spec: MirrorSpec, brokers: Vec<String>) {
         groups: Selection::default(),
         prefix: MirrorSpec::PREFIX.into(),
         takes_over: false,
-        is_tiered: false,
+        is_tiered: spec.is_tiered,
         bytes_per_second: None,
     };
     let cluster = Bootstrap::plaintext(brokers.join(","));

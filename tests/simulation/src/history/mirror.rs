@@ -4,7 +4,7 @@
 //! both its source and its target.
 //!
 //! ```text
-//! mirror t,i copiers 2
+//! mirror t,i copiers 2 tiered
 //! client once
 //!   resume within 3000
 //!   promote within 5000
@@ -24,6 +24,8 @@ pub struct MirrorSpec {
     pub topics: Vec<String>,
     /// How many copiers run at once, each on a machine of its own.
     pub copiers: usize,
+    /// Whether the copiers run with `--tiered`.
+    pub is_tiered: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -91,7 +93,8 @@ impl History {
 
 impl Display for MirrorSpec {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "mirror {} copiers {}", self.topics.join(","), self.copiers)
+        write!(f, "mirror {} copiers {}", self.topics.join(","), self.copiers)?;
+        f.write_str(if self.is_tiered { " tiered" } else { "" })
     }
 }
 
@@ -125,7 +128,8 @@ impl LineParser<'_> {
 
     pub(super) fn mirror(&mut self) -> Result<MirrorSpec, String> {
         let topics = self.word()?.split(',').map(str::to_owned).collect();
-        Ok(MirrorSpec { topics, copiers: self.read_after_keyword("copiers")? })
+        let copiers = self.read_after_keyword("copiers")?;
+        Ok(MirrorSpec { topics, copiers, is_tiered: self.consume_keyword("tiered") })
     }
 
     pub(super) fn mirror_operation(&mut self, name: &str) -> Result<MirrorOperation, String> {

@@ -42,7 +42,7 @@ pub(super) fn generate(rng: &mut ScenarioRng, seed: u64) -> History {
     use Cleanup::{Compaction, DeleteRecords, Never, Retention};
     let controllers = if rng.one_in(4) { 3 } else { 1 };
     let copiers = if rng.one_in(4) { 2 } else { 1 };
-    let mirror = Some(MirrorSpec { topics: Vec::new(), copiers });
+    let mirror = Some(MirrorSpec { topics: Vec::new(), copiers, is_tiered: false });
     let mut it = MirrorGenerator {
         history: History { seed, brokers: 3, controllers, mirror, ..History::default() },
         cleanup: *rng.one_of(&[Never, Never, Compaction, Compaction, Retention, DeleteRecords]),

@@ -11,7 +11,7 @@ use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
     BucketFault, ClientOperation, ContinuousProducer, DelayedConnections, FaultFamily, FaultKind,
     History, Machine, Partition, PollingConsumer, ProducerKind, ShareConsumer, Topic,
-    TransactionalProducer, queues, storage,
+    TransactionalProducer, mirrors, queues, storage,
 };
 
 const URL: &str = "janus.remote.url";
@@ -32,13 +32,15 @@ impl History {
     /// Whether the topic is created with a setting for tiered storage.
     pub fn is_tiered(&self, name: &str) -> bool {
         self.topic(name).is_some_and(|it| it.setting(ENABLE).is_some())
+            || self.source_of(name).is_some() && self.mirror.iter().any(|it| it.is_tiered)
     }
 }
 
 pub(super) fn generate(rng: &mut ScenarioRng, seed: u64, is_recommended: bool) -> History {
-    let mut history = match rng.below(8) {
+    let mut history = match rng.below(10) {
         0..3 => storage::generate(rng, seed, Some(FaultFamily::Tier), is_recommended),
         3 => with_late_share_group(queues::generate(rng, seed)),
+        4 | 5 => mirrors::generate(rng, seed),
         _ => three_brokers(rng, seed),
     };
     enable_bucket(rng, &mut history);
@@ -76,6 +78,10 @@ fn enable_bucket(rng: &mut ScenarioRng, history: &mut History) {
     history.set_server_setting("janus.remote.object.bytes", *rng.one_of(&[512, 2_000, 16_000]));
     if !rng.one_in(4) {
         history.set_server_setting("janus.remote.upload.interval.ms", rng.below(1_500));
+    }
+    if let Some(mirror) = history.mirror.as_mut().filter(|_| !rng.one_in(3)) {
+        mirror.is_tiered = true;
+        history.set_server_setting("log.local.retention.bytes", 1);
     }
 }
 

@@ -45,7 +45,7 @@ pub use replicas::{
     check_compacted_replicas, check_replicas_match, files_in, is_intact, is_ordered, segments_in,
 };
 pub use throttling::ThrottledReassignments;
-pub use tiers::{TierChecker, find_unfinished_tier};
+pub use tiers::{TierChecker, check_needless_strays, find_unfinished_tier};
 pub use transactions::{LogId, ObservedRead, Transaction, TransactionalWrite, check_transactions};
 pub use users::{Access, check_users};
 

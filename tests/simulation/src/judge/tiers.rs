@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use metadata::{ClusterImage, ManifestId, Tier, TierState, Uuid};
+use metadata::{ClusterImage, ManifestId, MirrorState, Tier, TierState, Uuid};
 use tier_state::{Contents, Manifest, Page, Span, keys};
 
 use super::last_copy::{CommittedRecord, decode_intact_records};
-use super::{CheckerEvidence, CleanupPolicy, LogId};
-use crate::history::History;
+use super::{CheckerEvidence, CleanupPolicy, LogId, files_in};
+use crate::cluster::Cluster;
+use crate::history::{BucketFault, ClientOperation, FaultKind, History, Machine};
 use crate::system_calls::try_with_kernel;
 
 #[derive(Default)]
@@ -21,6 +22,7 @@ pub struct TierChecker {
     /// The keys of the objects that were read.
     objects: BTreeSet<String>,
     deleted: BTreeSet<Uuid>,
+    strays: BTreeSet<Uuid>,
 }
 
 impl TierChecker {
@@ -28,6 +30,12 @@ impl TierChecker {
     pub fn observe(&mut self, image: &ClusterImage, evidence: &mut CheckerEvidence) {
         if let Some(what) = try_with_kernel(|it| it.bucket.violation.take()).flatten() {
             evidence.report_violation("bucket", "", what);
+        }
+        for tier in image.tiers.values().filter(|it| it.state == TierState::Stray) {
+            // `janus mirror resume` has given the tier up, and the partition is copied again.
+            if self.strays.insert(tier.id) {
+                self.records.remove(&(tier.topic_id, tier.partition));
+            }
         }
         for tier in image.tiers.values() {
             if tier.state == TierState::Deleted {
@@ -90,6 +98,36 @@ impl TierChecker {
     }
 }
 
+/// Checks that a follower that was only restarted keeps no stray of records that the tier has. After a
+/// leader change, it may be unable to tell.
+pub fn check_needless_strays(history: &History, cluster: &Cluster, evidence: &mut CheckerEvidence) {
+    let has_only_restarts = history.faults.iter().all(|it| {
+        matches!(
+            it.what,
+            FaultKind::Kill(Machine::Broker(_))
+                | FaultKind::Settle
+                | FaultKind::Bucket { fault: BucketFault::Slow, .. }
+        )
+    });
+    let has_only_restarts = has_only_restarts
+        && !history
+            .operations()
+            .any(|it| matches!(it, ClientOperation::Move { .. } | ClientOperation::Delete { .. }));
+    let image = cluster.metadata.image();
+    let tiered = image.tiers.values().filter_map(|it| image.partition_of_tier(it));
+    for partition in tiered.filter(|it| has_only_restarts && it.leader_epoch == 0) {
+        let directories = cluster.layout.broker_nodes().flat_map(|it| cluster.directories(it));
+        let strays = directories.flat_map(|it| files_in(&it)).filter(|it| {
+            let name = it.file_name().unwrap_or_default().to_string_lossy();
+            name.starts_with(&format!("{}.", partition.id)) && name.ends_with("-stray")
+        });
+        if let Some(stray) = strays.min() {
+            let what = format!("{} keeps records that the tier has", stray.display());
+            evidence.report_violation("stray", &partition.id.topic, what);
+        }
+    }
+}
+
 /// Describes an upload or a purge that is still due after the final read.
 pub fn find_unfinished_tier(
     history: &History,
@@ -105,7 +143,8 @@ pub fn find_unfinished_tier(
         let configs = image.configs.get(&metadata::ConfigResource::Topic(name.clone()))?;
         let is_due = configs.get(metadata::REMOTE_STORAGE_ENABLE)? == "true"
             && !evidence.beyond_the_model.contains(&log.partition.topic)
-            && !evidence.exposure.voids_transactions;
+            && !evidence.exposure.voids_transactions
+            && image.mirror_of(name).is_none_or(|it| !matches!(it.state, MirrorState::Stopped(_)));
         let end = image.tier_of(*topic, *index).map(|it| it.end_offset);
         (is_due && end <= Some(last))
             .then(|| format!("the tier of {} ends at {end:?}, below {}", log.partition, last + 1))
@@ -124,6 +163,16 @@ pub(super) fn tiered_records(image: &ClusterImage, log: LogId) -> Vec<CommittedR
             all.filter(|it| (it.topic_id, it.partition) == log).collect()
         }
     };
+    records_of(&manifests)
+}
+
+/// The records of the tiers that partitions have continued without.
+pub(super) fn stray_records(image: &ClusterImage) -> Vec<CommittedRecord> {
+    let strays = image.tiers.values().filter(|it| it.state == TierState::Stray);
+    records_of(&Vec::from_iter(strays.filter_map(|it| read_manifest(it.id, it.manifest?.id))))
+}
+
+fn records_of(manifests: &[Manifest]) -> Vec<CommittedRecord> {
     let objects = manifests.iter().flat_map(|it| objects_of(it.tier, &it.spans));
     let batches = objects.filter_map(|(key, span)| read_batches(&key, &span));
     batches.flat_map(|it| Vec::from_iter(decode_intact_records(&it))).collect()

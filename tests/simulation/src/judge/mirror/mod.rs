@@ -19,6 +19,7 @@ use self::view::{Entries, Entry};
 pub use self::view::{LogView, decode_entries};
 use super::committed_view::read_log;
 use super::last_copy::decode_intact_records;
+use super::tiers::stray_records;
 use super::{CheckerEvidence, CleanupPolicy, LogId, files_in, segments_in};
 use crate::cluster::{Cluster, id_of};
 use crate::history::{History, Partition};
@@ -81,6 +82,7 @@ fn check_strays(cluster: &Cluster, evidence: &mut CheckerEvidence) {
             let bytes = Bytes::from(std::fs::read(segment).unwrap_or_default());
             decode_intact_records(&bytes).for_each(|it| _ = records.remove(&it));
         }
+        cluster.metadata.with_image(stray_records).iter().for_each(|it| _ = records.remove(it));
         if let Some((offset, number)) = records.first() {
             let what = format!(
                 "resume removed record {number} at offset {offset} of {copy}, and no stray has it"
