@@ -118,6 +118,8 @@ fn add_late_consumers(rng: &mut ScenarioRng, history: &mut History) {
         ClientOperation::Transact(it) => Some((it.to.first()?.clone(), true)),
         _ => None,
     });
+    // The checks of a mirror read its copies.
+    let written = written.filter(|(it, _)| history.source_of(&it.topic).is_none());
     for (from, read_committed) in Vec::from_iter(written) {
         let operation = match read_committed {
             true => ClientOperation::Poll(PollingConsumer {

@@ -17,7 +17,7 @@ use super::queues::QueueEvidence;
 use super::transactions::TransactionEvidence;
 use super::users::AccessChange;
 use crate::coverage::RunCoverage;
-use crate::history::{MirrorSpec, Partition};
+use crate::history::{History, MirrorSpec, Partition};
 use crate::kernel::{SECOND, Time};
 use crate::system_calls::try_with_kernel;
 
@@ -376,6 +376,15 @@ impl CheckerEvidence {
     pub fn deleted_before_offset(&self, log: &PartitionEvidence) -> i64 {
         let doubtful = self.trims_under_way.get(&log.partition).copied().unwrap_or(0);
         log.trimmed_to.max(doubtful)
+    }
+
+    /// Like [`Self::deleted_before_offset`], but a mirror's copy also follows its source's deletions.
+    pub(super) fn deleted_with_source(&self, history: &History, log: &PartitionEvidence) -> i64 {
+        let Partition { topic, index } = &log.partition;
+        let source =
+            history.source_of(topic).map(|it| Partition { topic: it.into(), index: *index });
+        let sources = self.logs.values().filter(|it| Some(&it.partition) == source.as_ref());
+        sources.chain([log]).map(|it| self.deleted_before_offset(it)).fold(0, i64::max)
     }
 
     /// Marks the outcome of every write to a partition as unknown.

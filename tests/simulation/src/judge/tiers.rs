@@ -73,7 +73,7 @@ impl TierChecker {
             let log = evidence.logs.get(id).filter(|it| it.found_all)?;
             let start = match CleanupPolicy::of(history, &log.partition.topic).expires {
                 true => *log.found.keys().next()?,
-                false => evidence.deleted_before_offset(log),
+                false => evidence.deleted_with_source(history, log),
             };
             let found = |offset| log.found.get(offset).map(|it| it.number);
             let (offset, number) = tiered.range(start..).find(|it| found(it.0) != Some(*it.1))?;
