@@ -16,7 +16,7 @@ from operations import OPERATIONS, Operation
 from pairs import Pair, pairs_of
 from runbooks.security import DENIABLE
 from script import Options, Step
-from world import TOPICS, World
+from world import TIERABLE, TOPICS, World
 
 OPERATIONS_PER_SEED = 20
 # Every seed has the rows of these features, and those of two others.
@@ -47,8 +47,9 @@ class Generator:
     def cluster(self) -> Step:
         choose = self.random.choice
         options = {"mode": choose(("raft", "zookeeper")), "balancing": choose(("on", "off"))}
-        # The level of the latest release, or that of the programs.
-        options |= choose(({"level": "5"}, {}))
+        tiered = {"tiered": ",".join(self.random.sample(TIERABLE, choose((3, 5, len(TIERABLE)))))}
+        # The level of the latest release, or that of the programs, which tiered topics need.
+        options |= tiered if "tier" in self.features else choose(({"level": "5"}, {}, tiered))
         options["denied"] = ",".join(it for it in DENIABLE if self.random.random() < 0.5)
         for topic in TOPICS:
             if topic not in OPTIONAL_TOPICS or self.random.random() < 0.5:

@@ -20,7 +20,7 @@ from operations import OPERATIONS
 from runs import INTERRUPTED, JOBS_MAX, Run, Verdict, run_script, run_seed
 from script import Step
 from shrinking import shrink
-from world import TOPICS, World
+from world import TIERABLE, TOPICS, World
 
 # The option that a mistake needs.
 DETAILS = {"interrupted": "after", "server-down": "down"}
@@ -31,7 +31,8 @@ def patterns(step: Step) -> dict[str, str]:
     applications, topic = World(Path(), 0, {}).applications, "|".join(map(re.escape, TOPICS))
     if step.name == "cluster":
         general = {"mode": "raft|zookeeper", "level": r"\d+", "balancing": "on|off", "denied": f"(({topic}),?)*"}
-        return general | dict.fromkeys(TOPICS, "[1-9]x[23]")
+        tiered = {"tiered": f"(({'|'.join(map(re.escape, TIERABLE))}),?)*"}
+        return general | tiered | dict.fromkeys(TOPICS, "[1-9]x[23]")
     if step.name in applications:
         return {"state": "|".join(applications[step.name].STATES), "count": r"[1-9]\d*", "size": r"[1-9]\d*"}
     mistake = {"mistake": "|".join(OPERATIONS[step.name].mistakes), "after": r"[1-9]\d*"}

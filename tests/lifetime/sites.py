@@ -38,6 +38,13 @@ SETTINGS = {
     "transaction.state.log.num.partitions": "2",
     "zookeeper.session.timeout.ms": "6000",
 }
+# Those of a site that has a bucket.
+TIER_SETTINGS = {
+    "janus.remote.object.bytes": "65536",
+    "janus.remote.upload.interval.ms": "1000",
+    "log.local.retention.ms": "1000",
+    "remote.log.manager.task.interval.ms": "500",
+}
 # What the operator has added to the brokers' files. A new broker's file may lack it.
 EDITS = {
     "compression.type": "lz4",
@@ -66,9 +73,10 @@ class Outcome:
 
 
 class Site(LocalCluster):
-    def __init__(self, data: Path, port: int) -> None:
+    def __init__(self, data: Path, port: int, has_bucket: bool = False) -> None:
         super().__init__(data, "--output=json", timeout=6 * TIMEOUT)
         self.name, self.port = data.name, port
+        self.has_bucket, self.bucket = has_bucket, data.parent / f"{data.name}-bucket"
         # False before the first start, and after the loss of the site.
         self.is_up = False
         # The status that the rules last saw, by which the next operation is chosen.
@@ -93,7 +101,11 @@ class Site(LocalCluster):
 
     def create(self, mode: str, options: str = "") -> None:
         options += f" --secure --mode {mode} --port {self.port}" + (" --zookeepers 1" if mode == "zookeeper" else "")
-        self.start(options + "".join(f" --set {key}={value}" for key, value in (SETTINGS | EDITS).items()))
+        settings = SETTINGS | EDITS
+        if self.has_bucket:
+            self.bucket.mkdir(exist_ok=True)
+            settings |= TIER_SETTINGS | {"janus.remote.url": f"file://{self.bucket}"}
+        self.start(options + "".join(f" --set {key}={value}" for key, value in settings.items()))
         self.is_up = True
         self.status()
 

@@ -36,6 +36,9 @@ TOPIC_CONFIGS = {
     STOCK: "cleanup.policy=compact segment.ms=2000 min.cleanable.dirty.ratio=0.01",
     DEAD_LETTERS: "errors.deadletterqueue.group.enable=true",
 }
+# A compacted topic cannot be tiered.
+TIERABLE = tuple(it for it in TOPICS if it != STOCK)
+TIER_CONFIG = "remote.storage.enable=true local.retention.ms=1000 segment.ms=1000"
 QUEUE_CONFIG = (
     f"share.auto.offset.reset=earliest errors.deadletterqueue.topic.name={DEAD_LETTERS} "
     "errors.deadletterqueue.copy.record.enable=true"
@@ -83,7 +86,10 @@ class Backup:
 class World:
     def __init__(self, directory: Path, port: int, options: Options) -> None:
         self.directory, self.port, self.options = directory, port, options
-        self.active, self.standby = Site(directory / "east", port), Site(directory / "west", port + 1000)
+        # The topics that the operator tiers. Without any, the sites have no buckets.
+        self.tiered = tuple(filter(None, options.get("tiered", "").split(",")))
+        self.active = Site(directory / "east", port, bool(self.tiered))
+        self.standby = Site(directory / "west", port + 1000, bool(self.tiered))
         self.notes = Notes(TOPICS)
         self.failures: list[Failure] = []
         self.numbers = itertools.count(1)
@@ -141,10 +147,13 @@ class World:
     def allow_guest(self) -> None:
         self.active.janus("acls add --user guest --consumer --topic shop. --group shop. --prefixed")
 
+    def topic_configs(self, topic: str) -> list[str]:
+        return TOPIC_CONFIGS.get(topic, "").split() + TIER_CONFIG.split() * (topic in self.tiered)
+
     def topic_options(self, topic: str) -> str:
         """The step `cluster` gives each topic as PARTITIONSxREPLICAS."""
         partitions, replicas = self.options.get(topic, "2x3").split("x")
-        configs = [*TOPIC_CONFIGS.get(topic, "").split(), *["min.insync.replicas=1"] * (replicas != "3")]
+        configs = [*self.topic_configs(topic), *["min.insync.replicas=1"] * (replicas != "3")]
         return f"--partitions {partitions} --replication-factor {replicas}" + "".join(
             f" --config {it}" for it in configs
         )

@@ -1,7 +1,7 @@
 """What the operator does for each row of `operations.md`. A runbook ends with all servers running."""
 
 from operations import OPERATIONS, ROWS
-from runbooks import backups, mirrors, placement, positions, recovery, security, servers, topic_restores, topics
+from runbooks import backups, mirrors, placement, positions, recovery, security, servers, tiers, topic_restores, topics
 
 __all__ = [
     "backups",
@@ -11,6 +11,7 @@ __all__ = [
     "recovery",
     "security",
     "servers",
+    "tiers",
     "topic_restores",
     "topics",
 ]

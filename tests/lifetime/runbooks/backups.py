@@ -2,13 +2,16 @@
 
 from pathlib import Path
 
+from applications import INVOICES, ORDERS
 from execution import ONE_MACHINE, OUT_OF_ORDER, Execution
 from failures import FatalFailure
 from harness.waiting import within
+from notes import Snapshot
 from operations import grid, operation
 from runbooks.placement import placement
 from runbooks.recovery import configure_again
 from runbooks.servers import mode
+from runbooks.tiers import claim_bucket
 from runbooks.topic_restores import note_saved_topics
 from sites import TIMEOUT, Outcome
 from world import World
@@ -146,6 +149,12 @@ def agree_to_expiration(step: Execution, outcomes: list[Outcome]) -> None:
         step.promise("expiration continues", lambda: not is_paused())
 
 
+def without_deletions(world: World, snapshot: Snapshot, replaced: set[str]) -> Snapshot:
+    """The bucket is not restored, so a tiered topic lacks what was deleted or lost after the backup."""
+    kept = {name: {it.id for it in world.notes.topics[name].required()} for name in {*world.tiered} - replaced}
+    return {name: it & kept.get(name, set()) if name in world.tiered else it for name, it in snapshot.items()}
+
+
 def restorable(world: World) -> list[dict[str, str]]:
     return grid(first=world.active.brokers()) if world.backup.verified == world.active.machines() else []
 
@@ -164,13 +173,18 @@ def restore(step: Execution) -> None:
         for server in [*step.site.servers(), *step.site.ensemble()]:
             step.site.wipe(server)
         since = min(world.backup.times.values())
+        replaced = {it for it in world.tiered if step.notes.topics[it].time >= since}
+        snapshots = [without_deletions(world, it, replaced) for it in world.backup.snapshots.values()]
         step.notes.roll_back(since)
-        step.notes.require([*world.backup.snapshots.values()])
-        world.lose_history(is_atomic=len({*world.backup.times.values()}) == 1)
+        step.notes.require(snapshots)
+        # A tier has later records than the backup has offsets.
+        is_ahead = bool({ORDERS, INVOICES} & {*world.tiered})
+        world.lose_history(is_atomic=len({*world.backup.times.values()}) == 1 and not is_ahead)
         outcomes = [*on_machines(step, words).values()]
         if failed := [it for it in outcomes if not it]:
             raise FatalFailure("cluster-lost", f"the backup was verified, but {failed[0]}")
         step.site.restored_from = outcomes[0].json()["backup"]["id"]
         step.insist("up --detach")
+        claim_bucket(step, replaced)
         agree_to_expiration(step, outcomes)
         configure_again(step, since)

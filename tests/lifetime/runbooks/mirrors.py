@@ -12,7 +12,7 @@ from notes import Fate, Fetched, Record
 from operations import grid, operation
 from rules import check_topic
 from sites import TIMEOUT
-from world import TOPICS, Backup, Mirror, World
+from world import TIERABLE, TOPICS, Backup, Mirror, World
 
 RATES = ("none", "20KB")
 
@@ -43,6 +43,8 @@ def command(step: Execution, verb: str, options: str = ""):
 def start_copier(step: Execution, name: str, options: str = "") -> None:
     world = step.world
     options += f" {source(step)} --topics (shop|dlq)\\..*" + f" --rate {step['rate']}" * (step["rate"] != "none")
+    if step.options.get("tiered") == "yes":
+        options, world.tiered = f"{options} --tiered", TIERABLE
     inputs = world.notes.topics[ORDERS].records.values()
     deleted = {it.id for it in inputs if it.fate in (Fate.DELETED, Fate.EXPENDABLE)}
     mirror = world.mirror if world.mirror and world.mirror.name == name else Mirror(name, missed_inputs=deleted)
@@ -88,7 +90,8 @@ def copy_acls(step: Execution, run, source: str) -> None:
 
 def standbys(world: World) -> list[dict[str, str]]:
     if world.mirror is None:
-        return grid(rate=RATES, mode=("raft", "zookeeper"))
+        plain = grid(rate=RATES, mode=("raft", "zookeeper"))
+        return plain + [it | {"tiered": "yes"} for it in plain if world.tiered]
     return grid(rate=RATES) * (is_following(world) and not world.mirror.is_copying())
 
 

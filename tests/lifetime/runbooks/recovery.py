@@ -8,8 +8,9 @@ from execution import ONE_MACHINE, OUT_OF_ORDER, Execution
 from harness.programs import write_properties
 from operations import grid, operation, per_site
 from runbooks.servers import controllers, mode, voters
+from runbooks.tiers import claim_bucket
 from sites import CONTROLLERS, TIMEOUT, Site
-from world import TOPIC_CONFIGS, TOPICS, World
+from world import TOPICS, World
 
 CONTROLLER_SERVERS = tuple(f"controller-{it}" for it in CONTROLLERS)
 
@@ -44,9 +45,9 @@ def configure_again(step: Execution, since: int) -> None:
         world.allow_guest()
         step.insist("config set broker default min.insync.replicas=2")
         for topic, partitions in layout(AdminClient(step.site.client_config("admin"))).items():
-            configs = TOPIC_CONFIGS.get(topic, "") + " min.insync.replicas=1" * (len(partitions[0].replicas) < 3)
+            configs = world.topic_configs(topic) + ["min.insync.replicas=1"] * (len(partitions[0].replicas) < 3)
             if configs and topic in TOPICS:
-                step.insist(f"config set topic {topic} {configs}")
+                step.insist(f"config set topic {topic} {' '.join(configs)}")
     world.configure_queue()
 
 
@@ -103,6 +104,7 @@ def recover_store(step: Execution) -> None:
     if step.mistake == ONE_MACHINE and not step.has_succeeded and mode(step.site) == "raft":
         step.insist(f"quorum replace {CONTROLLERS[0]}")
     add_missing_voters(step)
+    claim_bucket(step)
 
 
 @operation("quorum recover", controllers, OUT_OF_ORDER)
@@ -113,6 +115,7 @@ def recover_quorum(step: Execution) -> None:
     step.format(*lost)
     step.insist("start --no-wait all")
     add_missing_voters(step)
+    claim_bucket(step)
 
 
 def rescue(step: Execution) -> None:
@@ -145,6 +148,7 @@ def rebuild_from_logs(step: Execution) -> None:
         recover(step, "mode recover --use logs")
         rescue(step)
         add_missing_voters(step)
+        claim_bucket(step)
         configure_again(step, since=0)
 
 
@@ -228,7 +232,7 @@ def import_metadata(step: Execution) -> None:
     export = step.world.directory / f"export-{next(step.world.numbers)}.json"
     if not step.run(f"metadata export {export}"):
         return
-    empty = Site(export.with_suffix(""), step.world.port + 2000)
+    empty = Site(export.with_suffix(""), step.world.port + 2000, step.site.has_bucket)
     try:
         empty.create("raft")
         if step.command(f"metadata import {export} --place-anew", empty):

@@ -14,6 +14,7 @@ from harness.waiting import within
 from notes import Fate, Notes
 from operations import grid, operation
 from rules import Finding, check_topic, settle
+from runbooks.tiers import tiered_ends
 from saved import RUNS_KEPT, Definition, Offsets, SavedTopic
 from script import Options
 from sites import TIMEOUT, Site
@@ -23,6 +24,8 @@ CONSUMERS = ("classic", "consumer")
 GROUPS = (*(f"shop.{it}" for it in CONSUMERS), Pipeline.GROUP)
 # The notes can follow these back in time while all other topics stay as they are.
 REPLACEABLE = (EVENTS, STOCK, INVOICES, *OPTIONAL_TOPICS)
+# The topic settings that a restore drops.
+NOT_RESTORED = r"\.throttled\.replicas$|^remote\.|^local\.retention\."
 # If the record of a member's leaving was lost, the group has that member for a session timeout of 45 s.
 HAS_MEMBERS = "groups without members"
 
@@ -34,7 +37,7 @@ def definitions(site: Site, topics: list[str]) -> dict[str, Definition]:
         resource = ConfigResource("topic", topic)
         entries = retried(f"describe {topic}", lambda: admin.describe_configs([resource])[resource].result())
         own = [it for it in entries.values() if it.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value]
-        settings = {it.name: it.value for it in own if not it.name.endswith(".throttled.replicas")}
+        settings = {it.name: it.value for it in own if not re.search(NOT_RESTORED, it.name)}
         partitions = retried(f"describe {topic}", lambda: admin.list_topics(timeout=5)).topics[topic].partitions
         # A reassignment adds its new replicas before it removes the old ones.
         is_moving = any({*it.replicas} != {*it.isrs} for it in partitions.values())
@@ -69,8 +72,13 @@ def note_saved_topics(step: Execution, since: int, *, is_whole: bool) -> None:
     if not backup.verified:
         return
     defined, offsets = definitions(step.site, existing), committed_offsets(step.site)
+    ends = tiered_ends(step.site)
     for name in existing:
         saved = SavedTopic.of(step.notes.topics[name], since)
+        # Only the bucket may have these.
+        for it in saved.topic.required():
+            if it.offset < ends.get((name, it.partition), it.offset):
+                it.fate = Fate.UNKNOWN
         if is_whole:
             saved.definition, saved.is_redundant = defined[name], backup.is_redundant
             saved.offsets = None if offsets is None else offsets.get(name, {})
