@@ -36,9 +36,14 @@ pub(super) fn list(
         false => services.replicas.with_unsettled_tier(),
     };
     for partition in candidates.iter().filter(|it| it.is_withheld_for_tier()) {
-        let cause = cause(jobs.get(partition.key()).problem)
-            .unwrap_or_else(|| "the leader has not made its log continue the tier".into());
-        list.add(kinds::TIER_UNVERIFIED, format_args!("{}: {cause}", partition.id));
+        // A verification that has not failed is no condition.
+        let is_verified =
+            partition.tier().is_some_and(|it| it.is_verified_in(partition.leader_epoch()));
+        let displaced =
+            is_verified.then(|| "the leader cannot make its log continue the tier".into());
+        if let Some(cause) = cause(jobs.get(partition.key()).problem).or(displaced) {
+            list.add(kinds::TIER_UNVERIFIED, format_args!("{}: {cause}", partition.id));
+        }
     }
     for (id, offset, error) in services.store().into_iter().flat_map(|it| it.failed_reads()) {
         let tier = image.tiers.get(&id).filter(|it| it.is_attached() && it.start_offset <= offset);

@@ -56,7 +56,8 @@ def fill_twins(*topics):
     for turn in range(20):
         producer.begin_transaction()
         for index in range(rng.randrange(20, 200)):
-            value, timestamp = f"{turn}/{index} ".ljust(1000, "x"), base + rng.randrange(1000 * min(turn + 1, 21 - turn))
+            value = f"{turn}/{index} ".ljust(1000, "x")
+            timestamp = base + rng.randrange(1000 * min(turn + 1, 21 - turn))
             for topic in topics:
                 producer.produce(topic, value, partition=0, timestamp=timestamp)
         end_transaction(producer, rng.choice(["committed", "aborted"]))
@@ -71,7 +72,8 @@ def compare_twins(*topics):
     admin = AdminClient(cluster)
 
     def lookup(spec):
-        found = [admin.list_offsets({TopicPartition(topic, 0): spec}).popitem()[1].result() for topic in topics]
+        futures = admin.list_offsets({TopicPartition(topic, 0): spec for topic in topics})
+        found = [it.result(60) for it in futures.values()]
         assert len({(it.offset, it.timestamp) for it in found}) == 1, (vars(spec), [vars(it) for it in found])
         return found[0].offset
 

@@ -87,7 +87,8 @@ fn shorten(lines: &str) -> Vec<String> {
     lines.lines().map(|it| it.trim_end_matches('x').to_owned()).collect()
 }
 
-fn wait_for_condition(cluster: &Cluster, name: &str, is_wanted: bool) -> String {
+fn wait_for_condition(cluster: &Cluster, name: &'static str, is_wanted: bool) -> String {
+    cluster.allow_logged_error(name);
     let has_it = |status: &Value| status.to_string().contains(&format!("\"{name}\"")) == is_wanted;
     cluster.wait_for_status(&format!("the condition {name} is {is_wanted}"), has_it).to_string()
 }

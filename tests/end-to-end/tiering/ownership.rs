@@ -45,6 +45,7 @@ fn a_new_cluster_restores_a_topic_from_the_bucket_alone() {
             assert_eq!(new.janus_json("tier claim --dry-run")["claimed"], false);
             assert_eq!(files(&bucket(lost)), keys);
 
+            new.allow_logged_error("tier_unverified");
             assert_eq!(new.janus_json("tier claim --yes")["claimed"], true);
             let restored = new.janus_json("tier restore orders --as old-orders");
             assert_eq!(restored["restored"].as_array().unwrap().len(), 2);
@@ -87,6 +88,7 @@ fn soak_a_restored_backup_changes_no_object_until_it_claims_the_bucket() {
         restore(cluster);
         let keys = files(&bucket(cluster));
         cluster.janus("up --detach").run_successfully();
+        wait_for_condition(cluster, "bucket_not_owned", true);
         wait_for_condition(cluster, "tier_unverified", true);
         let write_one = cluster.kcat("-P -t orders -X message.timeout.ms=2000").input("forked\n");
         assert!(!write_one.run().status.success());
@@ -126,6 +128,7 @@ fn soak_a_cluster_that_is_rolled_back_to_snapshots_does_not_fork_its_tier() {
         fs::rename(&snapshot, &data).unwrap();
 
         cluster.janus("up --detach").run_successfully();
+        wait_for_condition(cluster, "bucket_not_owned", true);
         let conditions = wait_for_condition(cluster, "tier_unverified", true);
         assert!(conditions.contains("a later state"), "{conditions}");
         cluster.janus_json("tier claim --yes");

@@ -50,7 +50,9 @@ pub(super) fn survive_an_outage(cluster: &Cluster, set_down: impl Fn(bool), mean
     let waiting = cluster.kcat("-C -t orders -o 0 -e -q -X auto.offset.reset=error -f %o/%s\\n");
     committed += write(cluster, "orders", 3, 5);
     let waiting = waiting.output_to(&output).start();
+    wait_for_condition(cluster, "bucket_not_owned", true);
     wait_for_condition(cluster, "tier_upload_overdue", true);
+    cluster.allow_logged_error("tier_unreadable");
     meanwhile();
     for broker in (1..=3).filter(|it| *it != killed) {
         assert!(local_bytes(cluster, broker, "orders") > 10_000_000, "broker {broker}");
