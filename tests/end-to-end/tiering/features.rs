@@ -61,6 +61,8 @@ fn soak_a_tiered_mirror_follows_a_tiered_source_through_a_failover_and_a_failbac
         with_cluster_in(old.mode, &settings(&["--tiered", "log.local.retention.bytes=1"]), |new| {
             let copier = start_copier(old, new, "standby --tiered");
             wait_until_equal(old, new);
+            write(old, "orders", 4, 2);
+            wait_until_equal(old, new);
             wait_until_tiered(new, "orders");
             old.janus_json("topics delete-records orders --partition 0 --before 300 --yes");
             wait_until_equal(old, new);

@@ -52,10 +52,14 @@ fn status(cluster: &Cluster, words: &str) -> Value {
     serde_json::from_str(&output.stdout).unwrap_or_default()
 }
 
-fn local_bytes(cluster: &Cluster, broker: i64, topic: &str) -> u64 {
+fn segment_sizes(cluster: &Cluster, broker: i64, topic: &str) -> Vec<u64> {
     let files = files(&cluster.log_dir(broker).join(format!("{topic}-0")));
     let segments = files.iter().filter(|it| it.extension().is_some_and(|it| it == "log"));
-    segments.filter_map(|it| Some(it.metadata().ok()?.len())).sum()
+    segments.filter_map(|it| Some(it.metadata().ok()?.len())).collect()
+}
+
+fn local_bytes(cluster: &Cluster, broker: i64, topic: &str) -> u64 {
+    segment_sizes(cluster, broker, topic).iter().sum()
 }
 
 /// Waits until the running brokers keep at most two segments of partition 0. Returns its status.
@@ -63,7 +67,7 @@ fn wait_until_tiered(cluster: &Cluster, topic: &str) -> Value {
     eventually("local retention has deleted the tiered segments", || {
         let status = status(cluster, topic);
         let mut brokers = status["brokers"].as_array()?.iter().filter_map(|it| it["id"].as_i64());
-        let is_small = brokers.all(|it| local_bytes(cluster, it, topic) <= 2 << 20);
+        let is_small = brokers.all(|it| segment_sizes(cluster, it, topic).len() <= 2);
         let tier = &status["tiers"][0];
         (is_small && tier["local_start_offset"].as_i64()? > 0).then(|| tier.clone())
     })

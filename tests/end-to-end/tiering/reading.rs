@@ -14,6 +14,7 @@ pub(super) fn read_tiered_transactions_after_a_leader_kill(cluster: &Cluster) {
     let committed = write(cluster, "orders", 1, 40);
     let tier = wait_until_tiered(cluster, "orders");
     assert!(tier["size_bytes"].as_u64().unwrap() > 36_000_000, "{tier}");
+    assert!((1..=3).all(|it| local_bytes(cluster, it, "orders") < 4 << 20));
 
     cluster.kill(&format!("broker {}", tier["leader"]));
     let records = read(cluster, "orders");
