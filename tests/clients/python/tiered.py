@@ -12,6 +12,7 @@ import time
 
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
+
 from harness.records import read_to_end
 
 bootstrap, command, seed, *arguments = sys.argv[1:]
