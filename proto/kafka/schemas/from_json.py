@@ -49,7 +49,7 @@ SHARE_GROUP_RECORDS = [
 # The tagged fields that only Janus has, by the line that they follow. Kafka skips them.
 JANUS_FIELDS = {
     ("FetchResponse", "      Records: records 0+ nullable=0+"): [
-        "      ProducerSnapshot: bytes 18+ tag=100 ignorable",
+        "      ProducerSnapshot: bytes 12+ tag=100",
     ],
     ("InitializeShareGroupStateRequest", "      StartOffset: int64 0+"): [
         "      KeepsState: bool 0+ tag=100 default=false",

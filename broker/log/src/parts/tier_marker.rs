@@ -13,7 +13,7 @@ use crate::text_file::{self, TextFile};
 const FILE_NAME: &str = "janus-tier";
 
 #[derive(Debug, Default)]
-pub(crate) struct TierMarker(Option<(Uuid, Uuid)>);
+pub(crate) struct TierMarker(Option<Box<(Uuid, Uuid)>>);
 
 impl TierMarker {
     /// A corrupt file counts as missing, and is written again.
@@ -25,11 +25,11 @@ impl TierMarker {
             return Ok(Self::default());
         };
         let parse = |(topic, tier): (&str, &str)| topic.parse().ok().zip(tier.parse().ok());
-        Ok(Self(text.split_once(' ').and_then(parse)))
+        Ok(Self(text.split_once(' ').and_then(parse).map(Box::new)))
     }
 
     pub(crate) fn tier_of(&self, topic_id: Uuid) -> Option<Uuid> {
-        self.0.filter(|(topic, _)| *topic == topic_id).map(|(_, tier)| tier)
+        self.0.as_deref().filter(|(topic, _)| *topic == topic_id).map(|(_, tier)| *tier)
     }
 
     /// The file is durable on return.
@@ -42,7 +42,7 @@ impl TierMarker {
         let contents = text_file::with_checksum(&format!("{topic_id} {tier}"));
         disk::write_atomically(&directory.join(FILE_NAME), &contents)?;
         disk::sync_directory(directory)?;
-        self.0 = Some((topic_id, tier));
+        self.0 = Some(Box::new((topic_id, tier)));
         Ok(())
     }
 
