@@ -65,6 +65,7 @@ pub struct PlannedTruncation {
     pub from_offset: i64,
     pub to_offset: i64,
     /// The size of the partition's tier, if that becomes a stray and everything is copied again.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub tiered_bytes: Option<u64>,
     /// The new log end offset. It is 0 if nothing is kept, which also clears the producer state.
     #[serde(skip)]
