@@ -34,7 +34,7 @@ fn assert_data_intact_and_append(cluster: &Cluster) {
     let threads = cluster.janus_json("config get broker 2 log.cleaner.threads");
     assert_eq!(threads[0]["value"], "2");
 
-    cluster.kcat("-P -t orders -p 0 -X acks=all").input("501\n").run_successfully();
+    cluster.kcat("-P -t orders -p 0 -X enable.idempotence=true").input("501\n").run_successfully();
     assert_eq!(read(cluster, "orders", 0), numbered_lines(1, 501));
 }
 
