@@ -27,7 +27,7 @@ mod rejection;
 mod session;
 mod submit;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod znodes;
 
 pub use checkpoint::MetadataCheckpoint;

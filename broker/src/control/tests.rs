@@ -1,13 +1,14 @@
 //! A broker's session with real controllers, over the loopback interface and a store in memory.
 
 #[path = "../../../controller/core/tests/controller/support/mod.rs"]
-mod support;
+pub(crate) mod support;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use grpc::auth::Credentials;
 use metadata::{ClusterImage, Command, Listener, Uuid};
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio::time::timeout;
 
 use self::support::{CLUSTER, TestCluster, TestController, WAIT_TIMEOUT, create_topic_command};
@@ -18,13 +19,15 @@ use super::{
 };
 
 /// A broker that consists only of its session with the controllers.
-struct TestBroker {
-    membership: Membership,
+pub(crate) struct TestBroker {
+    pub(crate) membership: Membership,
+    /// While a test holds this, no update is applied.
+    pub(crate) applying: Arc<Mutex<()>>,
     updates: Option<mpsc::Receiver<MetadataUpdate>>,
 }
 
 /// Starts broker 1, whose configuration names this controller.
-fn start_broker(configured: &TestController) -> TestBroker {
+pub(crate) fn start_broker(configured: &TestController) -> TestBroker {
     let listener = Listener {
         name: "PLAINTEXT".into(),
         host: "127.0.0.1".into(),
@@ -57,22 +60,24 @@ fn start_broker(configured: &TestController) -> TestBroker {
         ReceivedMetadata::default(),
     );
     tokio::spawn(session.run());
-    TestBroker { membership, updates: Some(updates) }
+    TestBroker { membership, applying: Arc::default(), updates: Some(updates) }
 }
 
 impl TestBroker {
     /// Starts a task that applies every update as it arrives.
-    fn spawn_applier(&mut self) {
+    pub(crate) fn spawn_applier(&mut self) {
         let (images, updates) = (self.membership.images.clone(), self.updates.take());
         let mut updates = updates.expect("nobody applies them yet");
+        let applying = self.applying.clone();
         tokio::spawn(async move {
             while let Some(update) = updates.recv().await {
+                let _turn = applying.lock().await;
                 images.publish(update.published);
             }
         });
     }
 
-    async fn wait_until(&self, wanted: impl Fn(&ClusterImage) -> bool) {
+    pub(crate) async fn wait_until(&self, wanted: impl Fn(&ClusterImage) -> bool) {
         let mut changes = self.membership.images.changes();
         let reached = async {
             while !wanted(&self.membership.images.load()) {
@@ -89,7 +94,7 @@ impl TestBroker {
     }
 }
 
-fn new_test_cluster() -> TestCluster {
+pub(crate) fn new_test_cluster() -> TestCluster {
     TestCluster { fence_on_process_death: false, ..TestCluster::new() }
 }
 

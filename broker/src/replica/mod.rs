@@ -55,7 +55,7 @@ mod stalls;
 mod states;
 mod storage_conditions;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod throttles;
 mod topic_config;
 mod waiting;

@@ -32,6 +32,49 @@ const HOST: Host = Host {
     ..Host::REAL
 };
 
+/// For broker 1. Each number in `log_dirs` is both a directory's name and its id.
+pub(crate) fn new_replica_manager(root: &Path, log_dirs: &[u128]) -> ReplicaManager {
+    let directories = log_dirs.iter().map(|number| {
+        let path = root.join(number.to_string());
+        fs::create_dir_all(&path).unwrap();
+        LogDirectory::read(path, Uuid::from_u128(*number), None).unwrap()
+    });
+    let logs = LogManager::new(
+        LogManagerOptions {
+            me: 1,
+            last_store: None,
+            shared: SharedLogResources::new(0, 100),
+            threads_per_directory: 1,
+        },
+        Directories::new(directories.collect(), Vec::new(), HOST, 0),
+    );
+    let options = ReplicaManagerOptions {
+        me: 1,
+        settings: Arc::default(),
+        metrics: Arc::default(),
+        tier_store: None,
+    };
+    // No broker has an address, so the fetchers connect to none.
+    let peer = PeerOptions {
+        me: 1,
+        cluster_id: "test".into(),
+        inter_broker_listener: String::new(),
+        security: Arc::default(),
+        addresses: Default::default(),
+    };
+    let fetchers = FetcherOptions {
+        me: 1,
+        peer,
+        images: Default::default(),
+        broker_epoch: watch::channel(1).1,
+        wait_max_ms: 0,
+        min_bytes: 1,
+        partition_bytes_max: 1,
+        response_bytes_max: 1,
+    };
+    ReplicaManager::new(options, logs, fetchers, mpsc::channel(1).0, mpsc::unbounded_channel().0)
+}
+
 /// The replica manager of the broker under test (broker 1). Dropping the value simulates a process
 /// kill.
 struct Broker {
@@ -40,53 +83,8 @@ struct Broker {
 }
 
 impl Broker {
-    /// Starts the test broker. Each number in `log_dirs` is both a directory's name and its id.
     async fn start(root: &Path, log_dirs: &[u128], image: ClusterImage) -> Self {
-        let directories = log_dirs.iter().map(|number| {
-            let path = root.join(number.to_string());
-            fs::create_dir_all(&path).unwrap();
-            LogDirectory::read(path, Uuid::from_u128(*number), None).unwrap()
-        });
-        let logs = LogManager::new(
-            LogManagerOptions {
-                me: 1,
-                last_store: None,
-                shared: SharedLogResources::new(0, 100),
-                threads_per_directory: 1,
-            },
-            Directories::new(directories.collect(), Vec::new(), HOST, 0),
-        );
-        let options = ReplicaManagerOptions {
-            me: 1,
-            settings: Arc::default(),
-            metrics: Arc::default(),
-            tier_store: None,
-        };
-        // No broker has an address, so the fetchers connect to none.
-        let peer = PeerOptions {
-            me: 1,
-            cluster_id: "test".into(),
-            inter_broker_listener: String::new(),
-            security: Arc::default(),
-            addresses: Default::default(),
-        };
-        let fetchers = FetcherOptions {
-            me: 1,
-            peer,
-            images: Default::default(),
-            broker_epoch: watch::channel(1).1,
-            wait_max_ms: 0,
-            min_bytes: 1,
-            partition_bytes_max: 1,
-            response_bytes_max: 1,
-        };
-        let replicas = ReplicaManager::new(
-            options,
-            logs,
-            fetchers,
-            mpsc::channel(1).0,
-            mpsc::unbounded_channel().0,
-        );
+        let replicas = new_replica_manager(root, log_dirs);
         let mut broker = Self { replicas, image: ClusterImage::default() };
         broker.apply_first_update(image).await;
         broker.replicas.complete_recovery(&broker.image);

@@ -19,6 +19,8 @@ use super::services::{CALL_TIMEOUT, LEASE_MAX, Services, TaskError};
 const STARTUP_WAIT: Duration = Duration::from_secs(10);
 /// How often a broker without a lease reads the token.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// A renewal can lose the commit of a token and then its write. The next read finds that token.
+const LOST_RACES_MAX: usize = 2;
 
 pub(super) struct Ownership {
     services: Arc<Services>,
@@ -85,7 +87,21 @@ impl Ownership {
     }
 
     /// Returns the problem if the bucket is not this cluster's.
+    ///
+    /// Brokers may disagree about which of them is the first, so another may replace the token at the
+    /// same time. Losing that race says nothing about the owner, and only the next read does.
     async fn renew(&self, store: &TierStore) -> Result<Option<String>, TaskError> {
+        for _ in 0..LOST_RACES_MAX {
+            match self.try_renew(store).await {
+                Err(TaskError::Rejected(_)) => {}
+                Err(TaskError::Tier(error)) if error.is_conflict() => {}
+                outcome => return outcome,
+            }
+        }
+        self.try_renew(store).await
+    }
+
+    async fn try_renew(&self, store: &TierStore) -> Result<Option<String>, TaskError> {
         if self.services.image().janus_version() < RELEASE_0_5 {
             return Ok(None);
         }
@@ -142,7 +158,8 @@ impl Ownership {
             let standing = judge(&self.services.image());
             if standing == Standing::Foreign {
                 self.services.membership.controller.catch_up(CALL_TIMEOUT).await.ok();
-                if self.services.image().bucket != before.bucket {
+                let now = self.services.image();
+                if now.bucket != before.bucket || now.tiers.is_empty() != before.tiers.is_empty() {
                     continue;
                 }
             }
@@ -207,3 +224,6 @@ impl Ownership {
         self.write(store, token, waited.object.as_ref().map(|it| &it.version)).await.map(|()| true)
     }
 }
+
+#[cfg(test)]
+mod tests;

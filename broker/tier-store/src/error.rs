@@ -28,6 +28,10 @@ impl TierError {
         matches!(self, Self::Bucket(it) if it.failure == Failure::NotFound)
     }
 
+    pub fn is_conflict(&self) -> bool {
+        matches!(self, Self::Bucket(it) if it.failure == Failure::Conflict)
+    }
+
     /// Whether the bucket has answered, and lacks the records or has corrupt ones.
     pub fn is_loss(&self) -> bool {
         match self {
