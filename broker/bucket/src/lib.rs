@@ -22,6 +22,7 @@ mod settings;
 
 use std::fmt::Debug;
 use std::ops::Range;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -137,16 +138,22 @@ impl Cause {
         Self::new(Failure::TooLarge, reason)
     }
 
-    fn timed_out(timeout: std::time::Duration) -> Self {
-        Self::unavailable(format!(
-            "the store did not finish within {} ms; check it, or raise \
-             janus.remote.request.timeout.ms",
-            timeout.as_millis()
-        ))
-    }
-
     fn at(self, operation: &'static str, url: &str, key: &str) -> BucketError {
         let Self { failure, reason } = self;
         BucketError { failure, operation, location: format!("{url}/{key}"), reason }
     }
+}
+
+/// Applies `janus.remote.request.timeout.ms` to a call.
+async fn within<T>(
+    timeout: Duration,
+    call: impl Future<Output = Result<T, Cause>>,
+) -> Result<T, Cause> {
+    tokio::time::timeout(timeout, call).await.unwrap_or_else(|_| {
+        Err(Cause::unavailable(format!(
+            "the store did not finish within {} ms; check it, or raise \
+             janus.remote.request.timeout.ms",
+            timeout.as_millis()
+        )))
+    })
 }

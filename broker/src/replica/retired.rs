@@ -187,8 +187,7 @@ impl RetiredLogCleaner {
         else {
             return Some(0);
         };
-        let has_bucket =
-            self.replicas.disks().tier_store().is_some_and(|it| it.lease.check().is_ok());
+        let has_bucket = self.replicas.disks().has_bucket_lease();
         (has_bucket && tier.is_verified_in(partition.leader_epoch)).then_some(tier.end_offset)
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::control::{PartitionLeader, TierCommand};
-use metadata::{ManifestSummary, Tier, Uuid};
+use metadata::{ManifestSummary, Tier};
 use tier_state::{Action, Manifest, Policy};
 use tokio::time::sleep;
 
@@ -89,23 +89,6 @@ impl<'a> Leader<'a> {
             && self.partition.tier().as_deref().map(essence)
                 == self.led.record.as_deref().map(essence);
         if is_current { Ok(()) } else { Err(TaskError::Superseded) }
-    }
-
-    /// A manifest of `tier` without objects, at the start of the log.
-    pub(super) fn empty_manifest(&self, tier: Uuid) -> Manifest {
-        Manifest {
-            tier,
-            id: Default::default(),
-            topic: String::new(),
-            topic_id: Uuid::nil(),
-            partition: 0,
-            partitions: 0,
-            start_offset: self.led.log.start_offset,
-            end_offset: self.led.log.start_offset,
-            last_batch: None,
-            uploaded_ms: now_ms(),
-            spans: Vec::new(),
-        }
     }
 
     /// Writes `manifest` for a commit in `leader_epoch`, with the partition's current name. Each attempt

@@ -146,13 +146,11 @@ impl Services {
         image.brokers.keys().find(|id| image.is_active(**id)) == Some(&self.me)
     }
 
-    /// The time by which tiered records expire. No follower can undo that, so the store's clock must
-    /// agree.
+    /// The time by which tiered records expire.
     pub(super) fn trusted_ms(&self) -> i64 {
-        let store_ms = self.store().ok().and_then(|it| it.lease.store_clock_ms());
         match mutants::active(Mutant::TrustLeaderClock) {
             true => now_ms(),
-            false => now_ms().min(store_ms.unwrap_or(0)),
+            false => self.replicas.disks().trusted_ms(now_ms()),
         }
     }
 

@@ -23,7 +23,8 @@ pub(super) async fn run(leader: &Leader<'_>, job: &Job) -> Result<bool, TaskErro
     let store = leader.services.owned_store()?;
     let outcome = match (leader.next_action(), &leader.led.record) {
         (Action::Create, _) => {
-            let mut manifest = leader.empty_manifest(Uuid::new_v4());
+            let mut manifest =
+                Manifest::empty(Uuid::new_v4(), leader.led.log.start_offset, now_ms());
             commit(leader, job, &mut manifest, false).await.map(|()| false)
         }
         (Action::Update(upload), Some(tier)) => {

@@ -129,6 +129,23 @@ fn check_spans(spans: &[Span]) -> Result<(), FormatError> {
 }
 
 impl Manifest {
+    /// A manifest without objects, at `offset`. The caller sets its id and names its partition.
+    pub fn empty(tier: Uuid, offset: i64, now_ms: i64) -> Self {
+        Self {
+            tier,
+            id: ManifestId::default(),
+            topic: String::new(),
+            topic_id: Uuid::nil(),
+            partition: 0,
+            partitions: 0,
+            start_offset: offset,
+            end_offset: offset,
+            last_batch: None,
+            uploaded_ms: now_ms,
+            spans: Vec::new(),
+        }
+    }
+
     pub fn encode(&self) -> Vec<u8> {
         frame::encode(MANIFEST, self)
     }

@@ -30,17 +30,12 @@ fn object(start_offset: i64, batches: i64) -> (Bytes, Span, LastBatch) {
 
 fn manifest(objects: i64) -> Manifest {
     let mut manifest = Manifest {
-        tier: TIER,
         id: ID,
         topic: "t".into(),
         topic_id: Uuid::from_u128(2),
         partition: 1,
         partitions: 2,
-        start_offset: 0,
-        end_offset: 0,
-        last_batch: None,
-        uploaded_ms: 0,
-        spans: Vec::new(),
+        ..Manifest::empty(TIER, 0, 0)
     };
     for _ in 0..objects {
         let (_, span, last_batch) = object(manifest.end_offset, 1);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bucket::{Bucket, BucketError, Entry, Failure, Object, PAGE_KEYS, Version};
 use bytes::Bytes;
-use metadata::{ManifestId, Tier, TierState, Uuid};
+use metadata::{Tier, TierState, Uuid};
 use records::BatchBuilder;
 use tier_state::{Manifest, ObjectBuilder, keys};
 use tokio::time::{Instant, sleep};
@@ -104,17 +104,10 @@ impl Fixture {
         let store = Arc::new(TierStore::new(bucket.clone(), options));
         store.lease.confirm(Instant::now(), 0);
         let manifest = Manifest {
-            tier: TIER,
-            id: ManifestId::default(),
             topic: "t".into(),
             topic_id: TIER,
-            partition: 0,
             partitions: 1,
-            start_offset: 0,
-            end_offset: 0,
-            last_batch: None,
-            uploaded_ms: 0,
-            spans: Vec::new(),
+            ..Manifest::empty(TIER, 0, 0)
         };
         let mut it = Self { bucket, store, manifest };
         for _ in 0..objects {

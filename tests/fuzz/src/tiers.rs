@@ -21,17 +21,13 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     object.add_aborts([Abort { last_offset: 5, first_offset: 1, producer_id: 2 }]);
     let (object, span, last_batch) = object.finish(1, 2).unwrap();
     let manifest = Manifest {
-        tier: TIER,
-        id: ManifestId::default(),
         topic: "t".into(),
         topic_id: TIER,
-        partition: 0,
         partitions: 1,
-        start_offset: 0,
         end_offset: span.end_offset,
         last_batch: Some(last_batch),
-        uploaded_ms: 3,
         spans: vec![span],
+        ..Manifest::empty(TIER, 0, 3)
     };
     let (batches, footer) = object.split_at(span.size_bytes as usize);
     let body = |framed: &[u8]| framed[..framed.len() - TRAILER_BYTES].to_vec();

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use tokio::sync::Semaphore;
 
 use self::writing::{Condition, Writer};
-use crate::{Bucket, BucketError, Cause, Entry, Failure, Object, Version, key};
+use crate::{Bucket, BucketError, Cause, Entry, Failure, Object, Version, key, within};
 
 /// A share that hangs occupies at most this many threads of the blocking pool.
 const CALLS_MAX: usize = 32;
@@ -61,9 +61,7 @@ impl Directory {
             });
             task.await.unwrap_or_else(|error| Err(Cause::unavailable(error.to_string())))
         };
-        let result = tokio::time::timeout(self.timeout, call).await;
-        let result = result.unwrap_or_else(|_| Err(Cause::timed_out(self.timeout)));
-        result.map_err(|cause| cause.at(operation, &self.url, key))
+        within(self.timeout, call).await.map_err(|cause| cause.at(operation, &self.url, key))
     }
 
     async fn write(&self, key: &str, bytes: Bytes, when: Condition) -> Result<(), BucketError> {

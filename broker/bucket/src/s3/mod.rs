@@ -28,7 +28,7 @@ pub(crate) use self::client::SETTINGS;
 use self::credentials::Source;
 use self::transport::StreamResponse;
 use crate::settings::{self, OpenError};
-use crate::{Bucket, BucketError, Cause, Entry, Failure, Object, PAGE_KEYS, Version, key};
+use crate::{Bucket, BucketError, Cause, Entry, Failure, Object, PAGE_KEYS, Version, key, within};
 
 /// Servers parse the bounds of a range as signed 64-bit numbers.
 const OFFSET_MAX: u64 = 1 << 62;
@@ -64,9 +64,7 @@ impl S3 {
             credentials.map_err(|error| errors::of_credentials(&error, self.source))?;
             request.await
         };
-        let result = tokio::time::timeout(self.timeout, call).await;
-        let result = result.unwrap_or_else(|_| Err(Cause::timed_out(self.timeout)));
-        result.map_err(|cause| cause.at(operation, &self.url, key))
+        within(self.timeout, call).await.map_err(|cause| cause.at(operation, &self.url, key))
     }
 
     fn path(&self, key: &str) -> Result<Path, Cause> {

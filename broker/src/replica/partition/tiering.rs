@@ -85,8 +85,7 @@ impl State {
         let settings = self.tiering.as_ref()?.settings;
         if self.tier().is_none() && !self.has_unverified_tier() {
             // The tier will start where the leader's log does, and no follower can undo that.
-            let store_ms = disks.tier_store().and_then(|it| it.lease.store_clock_ms());
-            let trusted_ms = now_ms.min(store_ms.unwrap_or(0));
+            let trusted_ms = disks.trusted_ms(now_ms);
             let log = self.log.as_mut().filter(|_| settings.uploads)?;
             return Some(log.delete_old_segments(trusted_ms, self.replica.high_watermark()));
         }
@@ -95,7 +94,7 @@ impl State {
         let is_reconciled =
             Some(self.replica.leader_epoch()) >= unclean_epoch && self.replica.matches_leader();
         // Otherwise a directory that only one machine has could become the only copy.
-        let has_bucket = disks.tier_store().is_some_and(|it| it.lease.check().is_ok());
+        let has_bucket = disks.has_bucket_lease();
         let may_delete =
             has_bucket && self.halt.is_none() && (is_reconciled || !self.missed_unclean_election());
         let tier = self.verified_tier().filter(|_| may_delete).map(|it| (it.id, it.end_offset));
