@@ -117,7 +117,8 @@ async fn record_in_metadata(
     }
 }
 
-/// Deletes the records on the leader, unless the partition is tiered. Returns the offset that the low watermark must reach.
+/// Deletes the records on the leader, unless the partition is tiered. Returns the offset that the
+/// low watermark must reach.
 fn delete_on_leader(
     context: &RequestContext,
     image: &ClusterImage,

@@ -1,4 +1,5 @@
-//! A leader's hold on its tier for the length of one job, and the commit that ends the job.
+//! What an upload or verification job knows of its leader replica, and how it commits a manifest
+//! through the controller.
 
 use std::sync::Arc;
 use std::time::Duration;

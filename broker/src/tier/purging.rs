@@ -1,7 +1,8 @@
 //! Deletes the keys of the deleted tiers, and then their records.
 //!
-//! A leader that has not heard of the deletion may still upload. So the record stays for the length of
-//! a lease, and the keys are deleted once more before it goes.
+//! A partition leader whose metadata lacks the deletion may still upload objects. So this task
+//! deletes the tier's keys, waits for one bucket lease, deletes them again, and only then removes
+//! the tier's metadata record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -124,7 +124,7 @@ pub struct Survey {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredTier {
     pub id: Uuid,
-    /// What this cluster's metadata says of it.
+    /// The tier's record in this cluster's metadata, if it has one.
     pub recorded: Option<TierStatus>,
     /// Why there is no manifest. The remaining fields are empty then.
     pub problem: Option<String>,

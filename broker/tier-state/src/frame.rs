@@ -29,7 +29,8 @@ pub(crate) fn encode(magic: Magic, value: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
-/// A corrupt length cannot exhaust memory, because serde limits what it preallocates.
+/// Validates the trailer and the CRC, and decodes the value. A corrupt length of a list cannot
+/// exhaust memory, because serde limits what it preallocates.
 pub(crate) fn decode<T: DeserializeOwned>(magic: Magic, bytes: &[u8]) -> Result<T, FormatError> {
     let (body, trailer) =
         bytes.split_last_chunk::<TRAILER_BYTES>().ok_or(FormatError::Corrupt("too short"))?;

@@ -79,7 +79,7 @@ impl Footer {
         start..self.blocks[index].end_position
     }
 
-    /// Checks the bytes that were read for a block.
+    /// Validates the length, the CRC and the end offset of a downloaded block against this footer.
     pub fn check(&self, index: usize, bytes: &[u8]) -> Result<(), FormatError> {
         let Range { start, end } = self.positions(index);
         ensure(bytes.len() as u64 == end - start, "it ends inside a block")?;

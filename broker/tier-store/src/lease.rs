@@ -11,7 +11,7 @@ use crate::TierError;
 
 #[derive(Debug)]
 pub struct Lease {
-    /// For how long a sight of the cluster's token allows writes and deletions.
+    /// For how long the broker may write and delete objects after it has read the cluster's token.
     pub duration: Duration,
     /// When the read began that last found the token, and when the token was written.
     confirmed: Mutex<Option<(Instant, i64)>>,

@@ -21,7 +21,7 @@ use crate::{Lease, TierError};
 
 /// The most downloads for consumers at a time.
 const DOWNLOADS_MAX: usize = 64;
-/// How much of a rate limit may be saved up.
+/// The burst size of the upload and download quotas, as a time at the full rate.
 const BURST: Duration = Duration::from_secs(1);
 const KIB: usize = 1024;
 

@@ -56,7 +56,9 @@ impl State {
         }
     }
 
-    /// Fails while serving a client could give a tiered offset a second record. There is no timeout.
+    /// Rejects client requests until the tier is verified and the local log continues it. Otherwise
+    /// a producer could write at an offset that the tier already has. No timeout lifts the
+    /// rejection.
     #[inline]
     pub(super) fn check_tier_allows_clients(&self, disks: &Disks) -> Result<(), ReplicaError> {
         let Some(tiering) = &self.tiering else { return Ok(()) };

@@ -14,7 +14,8 @@ use super::state::{State, offline_error};
 use super::tiering::local_limits;
 use crate::replica::ReplicaError;
 
-/// A leader's tier and log at one moment.
+/// A snapshot of a leader replica's log offsets and tier metadata, from which uploads and retention
+/// are planned.
 #[derive(Clone, Debug)]
 pub struct LedTier {
     pub leader_epoch: i32,

@@ -38,7 +38,7 @@ pub enum BucketWrite {
 
 /// What happens to one request.
 pub struct Passage {
-    /// The time until the store gets the request, and then until the broker gets the response.
+    /// The latency of the request to the object store, and that of its response to the broker.
     pub delays: [Time; 2],
     /// Whether the broker gets an error, whatever the store does.
     pub fails: bool,

@@ -28,7 +28,8 @@ pub(super) struct Brokers {
 pub(super) struct Reports {
     /// `None` for a broker without `janus.remote.url`.
     pub(super) buckets: BTreeMap<i32, Option<BucketStatus>>,
-    /// In the order of their partitions. A leader's report overrides the others.
+    /// One entry per tier, sorted by topic and partition. It is the partition leader's report, if
+    /// that broker has responded.
     pub(super) tiers: Vec<TierStatus>,
     pub(super) failures: BTreeMap<i32, String>,
 }

@@ -23,7 +23,7 @@ use crate::commands::strays::{parse_topic_id, parse_topic_name};
 pub(crate) struct Restore {
     /// The name that the topic had
     topic: String,
-    /// Give the new topic another name
+    /// Name of the restored topic [default: its former name]
     #[arg(long = "as", value_name = "TOPIC", value_parser = parse_topic_name)]
     rename: Option<String>,
     /// Choose among several topics that had this name
