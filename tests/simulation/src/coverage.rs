@@ -17,7 +17,8 @@ const FAULTS: &str = "any-byte backup bad-sector broken-disk clock corrupt corru
     delay-connections delays distance drop read-error refuse roll-back \
     disk-size downgrade elect-unclean exchange exposed failed-directory freeze full-disk isolate kill \
     losses missing-directory power-cut power-cut-during recover relocate replace slow-disk \
-    stall-recovery swap-addresses terminate unreadable upgrade wrong-chroot";
+    stall-recovery swap-addresses terminate unreadable upgrade wrong-chroot \
+    bucket-outage corrupt-uploads late-writes lost-responses slow-bucket take-bucket";
 
 /// The faults and recovery code paths that one simulation run has exercised.
 #[derive(Default)]

@@ -473,7 +473,9 @@ impl ScenarioRun {
 
     fn observe_tiers(&mut self) {
         let evidence = &mut self.evidence.borrow_mut();
-        self.cluster.metadata.with_image(|image| self.tiers.observe(image, evidence));
+        self.cluster
+            .metadata
+            .with_image(|image| self.tiers.observe(&self.history, image, evidence));
     }
 
     /// Waits until the uploads and purges are done, and compares the tiers with the final read.

@@ -66,6 +66,7 @@ impl FaultFamily {
         Self::Queue,
         Self::Mirror,
         Self::Outage,
+        Self::Tier,
     ];
 
     /// The mutants that this family's seeds must detect.

@@ -34,6 +34,13 @@ impl History {
         self.topic(name).is_some_and(|it| it.setting(ENABLE).is_some())
             || self.source_of(name).is_some() && self.mirror.iter().any(|it| it.is_tiered)
     }
+
+    pub fn disables_tier(&self, name: &str) -> bool {
+        self.operations().any(|it| {
+            matches!(it, ClientOperation::Alter { topic, setting }
+                if topic == name && setting.key == ENABLE && setting.value == "false")
+        })
+    }
 }
 
 pub(super) fn generate(rng: &mut ScenarioRng, seed: u64, is_recommended: bool) -> History {

@@ -85,8 +85,7 @@ impl CleanupPolicy {
         let created = history.topic(topic).into_iter().flat_map(|it| &it.settings);
         created.chain(altered).fold(Self::default(), |policy, setting| Self {
             expires: policy.expires
-                || setting.key.starts_with("retention.") && setting.value != "-1"
-                || setting.key == metadata::REMOTE_STORAGE_ENABLE && setting.value == "false",
+                || setting.key.starts_with("retention.") && setting.value != "-1",
             compacts: policy.compacts
                 || setting.key == "cleanup.policy" && setting.value.contains("compact"),
         })

@@ -27,7 +27,12 @@ pub struct TierChecker {
 
 impl TierChecker {
     /// Reads what was committed since the last call.
-    pub fn observe(&mut self, image: &ClusterImage, evidence: &mut CheckerEvidence) {
+    pub fn observe(
+        &mut self,
+        history: &History,
+        image: &ClusterImage,
+        evidence: &mut CheckerEvidence,
+    ) {
         if let Some(what) = try_with_kernel(|it| it.bucket.violation.take()).flatten() {
             evidence.report_violation("bucket", "", what);
         }
@@ -40,6 +45,12 @@ impl TierChecker {
         for tier in image.tiers.values() {
             if tier.state == TierState::Deleted {
                 self.deleted.insert(tier.id);
+                // Disabling a tier may delete the records below its end, and no others.
+                if let Some(log) = evidence.logs.get_mut(&(tier.topic_id, tier.partition))
+                    && history.disables_tier(&log.partition.topic)
+                {
+                    log.trimmed_to = log.trimmed_to.max(tier.end_offset);
+                }
             } else if let Some(manifest) = committed_manifest(tier)
                 && self.manifests.insert(tier.id, manifest.id) != Some(manifest.id)
                 && let Err(what) = self.read_new_objects(tier, &manifest)
