@@ -9,9 +9,10 @@ use super::generate::{ScenarioRng, new_setting};
 use super::incidents::add_incident;
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    BucketFault, ClientOperation, ContinuousProducer, DelayedConnections, FaultFamily, FaultKind,
-    History, Machine, Partition, PollingConsumer, ProducerKind, ShareConsumer, Topic,
-    TransactionalProducer, mirrors, queues, storage,
+    AffectedDisks, BucketFault, ClientOperation, ContinuousProducer, DelayedConnections,
+    DiskContents, FaultFamily, FaultKind, History, Machine, OperatorFault, Partition,
+    PollingConsumer, ProducerKind, ShareConsumer, Topic, TransactionalProducer, mirrors, queues,
+    storage,
 };
 
 const URL: &str = "janus.remote.url";
@@ -163,11 +164,12 @@ fn three_brokers(rng: &mut ScenarioRng, seed: u64) -> History {
     });
     let stream = ContinuousProducer { to: partition(), keys: 0, pause_ms: 60, in_flight: 1 };
     add_client(&mut history, ProducerKind::Idempotent, vec![once(ClientOperation::Stream(stream))]);
-    match rng.below(10) {
+    match rng.below(11) {
         0..4 => add_incident(rng, &mut history),
         4 => add_retry_at_new_replica(rng, &mut history),
         5 => add_clock_jump(rng, &mut history),
         6 | 7 => add_transactions(rng, &mut history),
+        8 => add_unrepairable_batch(rng, &mut history),
         _ => add_deletions(rng, &mut history),
     }
     for _ in 0..rng.between(0, 2) {
@@ -191,6 +193,24 @@ fn add_retry_at_new_replica(rng: &mut ScenarioRng, history: &mut History) {
     add_client(history, ProducerKind::Once, vec![wait(at_ms + 300), step(produce, 30, 50)]);
     let change = ClientOperation::Move { of: partition(), to: vec![all[2], all[1]] };
     add_client(history, ProducerKind::Once, vec![wait(at_ms + 2_500), once(change)]);
+}
+
+/// A batch that waits for its upload is corrupted, and its other copy is lost.
+fn add_unrepairable_batch(rng: &mut ScenarioRng, history: &mut History) {
+    history.overlap = true;
+    history.topics[0].replicas.truncate(2);
+    history.topics[0].settings.push(new_setting("min.insync.replicas", 1));
+    let [kept, lost] = [0, 1].map(|it| Machine::Broker(history.topics[0].replicas[it] as usize));
+    let at_ms = rng.between(1_500, 3_000);
+    add_fault(history, 600, at_ms, FaultKind::Bucket { fault: BucketFault::Outage, on: None });
+    for _ in 0..rng.between(1, 4) {
+        add_fault(history, at_ms, 0, FaultKind::Corrupt { of: partition(), on: kept });
+    }
+    let replace =
+        OperatorFault::Replace { disks: AffectedDisks::Of(lost), with: DiskContents::Empty };
+    add_fault(history, at_ms + 10, rng.between(500, 2_000), FaultKind::Operator(replace));
+    // Otherwise the upload reads the batch from memory.
+    add_fault(history, at_ms + 20, rng.between(100, 500), FaultKind::Kill(kept));
 }
 
 /// By one broker's clock, every record has expired.
