@@ -7,7 +7,7 @@ use std::time::Duration;
 use admin_client::{Bootstrap, Client};
 use metadata::control::MirrorChange;
 use metadata::{Mirror, MirrorState, StopReason, TopicPartition};
-use mirror_protocol::{Access, LogPosition};
+use mirror_protocol::{Access, BatchIdentity, IN_TIER, LogPosition};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -85,8 +85,17 @@ impl MirrorAdmin {
         })
         .await?;
         let logs = self.make_writable(&mirrors).await?;
+        let tiered =
+            retry(&self.policy, async || self.read_tiered_ends(&mirrors, &settled, &logs).await)
+                .await;
+        let tiered = tiered.map_err(|it| {
+            MirrorError::Rejected(format!(
+                "the topics are writable, but it is unknown whether they kept all records: {it}"
+            ))
+        })?;
         let has_lost = |(name, end): &(&TopicPartition, &i64)| {
-            logs.get(*name).is_none_or(|it| (0..**end).contains(&it.mirrored_end_offset))
+            let batches = (settled.last_batches.get(*name), tiered.get(*name));
+            logs.get(*name).is_none_or(|it| !has_kept_records(it, **end, batches))
         };
         if let Some((partition, end)) = settled.ends.iter().find(has_lost) {
             return Err(MirrorError::Rejected(format!(
@@ -98,6 +107,29 @@ impl MirrorAdmin {
             warnings: settled.warnings,
             ..Promotion::default()
         })
+    }
+
+    /// Reads the batch at the copied end of each of the promoted `logs` that has it only in its tier.
+    async fn read_tiered_ends(
+        &self,
+        mirrors: &[Mirror],
+        settled: &Settled,
+        logs: &BTreeMap<TopicPartition, LogPosition>,
+    ) -> Result<BTreeMap<TopicPartition, BatchIdentity>> {
+        let mut batches = BTreeMap::new();
+        let is_tiered = |log: &LogPosition| log.mirrored_end_offset == IN_TIER;
+        if !logs.values().any(is_tiered) {
+            return Ok(batches);
+        }
+        let partitions = self.inspect(mirrors, None).await?.into_iter().flatten();
+        let wanted = Vec::from_iter(partitions.filter_map(|(it, _)| {
+            let end = settled.ends.get(&it.name())?;
+            logs.get(&it.name()).is_some_and(is_tiered).then_some((it, Some(end - 1)))
+        }));
+        for ((partition, _), found) in wanted.iter().zip(self.target.inspect(&wanted).await) {
+            batches.extend(found?.batch.map(|it| (partition.name(), it)));
+        }
+        Ok(batches)
     }
 
     /// Finds the members that have not committed an offset yet. Returns the groups whose type is unknown,
@@ -264,6 +296,19 @@ impl Quiet {
     }
 }
 
+/// Whether a promoted log has the source's records up to `end`. If only its tier shows where they end,
+/// the batch below `end` must be the same `before` and `after` the promotion.
+fn has_kept_records(
+    log: &LogPosition,
+    end: i64,
+    (before, after): (Option<&BatchIdentity>, Option<&BatchIdentity>),
+) -> bool {
+    match log.mirrored_end_offset {
+        IN_TIER => log.log_start_offset >= end || before.is_none() || before == after,
+        mirrored_end_offset => mirrored_end_offset >= end,
+    }
+}
+
 /// A stopped topic cannot become equal to its source.
 fn check_none_is_stopped(mirrors: &[Mirror]) -> Result<()> {
     for it in mirrors {
@@ -282,4 +327,37 @@ fn check_none_is_stopped(mirrors: &[Mirror]) -> Result<()> {
 
 fn names(mirrors: &[Mirror]) -> Vec<Arc<str>> {
     mirrors.iter().map(|it| it.topic.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use records::{BatchHeader, Marker};
+
+    use super::*;
+
+    #[test]
+    fn a_loss_is_noticed_if_only_the_tier_has_the_mirrored_end() {
+        let [copied, barrier] = [1, 2].map(|producer_id| {
+            let marker = Marker {
+                producer_id,
+                producer_epoch: 0,
+                coordinator_epoch: 0,
+                commit: false,
+                transaction_version: 0,
+            };
+            BatchIdentity::of(&BatchHeader::parse(&marker.to_batch(0)).unwrap())
+        });
+        let log = LogPosition {
+            leader_epoch: 1,
+            access: Access::Clients,
+            log_start_offset: 0,
+            last_stable_offset: 9,
+            high_watermark: 9,
+            log_end_offset: 9,
+            mirrored_end_offset: IN_TIER,
+        };
+        assert!(has_kept_records(&log, 1, (Some(&copied), Some(&copied))));
+        assert!(!has_kept_records(&log, 1, (Some(&copied), Some(&barrier))));
+        assert!(!has_kept_records(&log, 1, (Some(&copied), None)));
+    }
 }

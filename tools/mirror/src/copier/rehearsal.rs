@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use metadata::{Mirror, TopicPartition};
-use mirror_protocol::{LAST_BATCH, LogPosition};
+use mirror_protocol::{BatchIdentity, LAST_BATCH, LogPosition};
 
 use super::partition::PartitionCopy;
 use super::plan::plan;
@@ -21,6 +21,9 @@ use crate::cluster::{Committed, GroupKinds, Layout, Located, SourceRange};
 use crate::error::{MirrorError, Result, quoted};
 use crate::progress::{self, MirrorProgress, Progress};
 
+/// The last batch of each partition that has one, by its name in the target.
+type LastBatches = BTreeMap<TopicPartition, BatchIdentity>;
+
 const RUN_THE_COPIER: &str = "keep the copier running";
 
 /// What the clusters had when a round found nothing to do.
@@ -28,6 +31,7 @@ const RUN_THE_COPIER: &str = "keep the copier running";
 pub(crate) struct Settled {
     /// The end offsets, by the partitions' names in the target.
     pub(crate) ends: BTreeMap<TopicPartition, i64>,
+    pub(crate) last_batches: LastBatches,
     groups: BTreeMap<String, GroupCopy>,
     /// The source's topics that have no mirror, unless the copier's selection is known.
     pub(crate) unmirrored: Vec<Arc<str>>,
@@ -61,7 +65,7 @@ impl Copier {
                 ));
             }
         }
-        let logs = self.check_records(&source, &target, mirrors, &how).await?;
+        let (logs, last_batches) = self.check_records(&source, &target, mirrors, &how).await?;
         let ends = logs.iter().map(|(name, (own, _))| (name.clone(), own.log_end_offset)).collect();
         let copied_groups = progress::copied_groups(how.stored);
         let (groups, mut warnings) = self.check_groups(mirrors, &copied_groups, &logs).await?;
@@ -76,7 +80,7 @@ impl Copier {
                 format!("topic {it} stays in the source, because the copier does not select it")
             }));
         }
-        Ok(Settled { ends, groups, unmirrored, warnings })
+        Ok(Settled { ends, last_batches, groups, unmirrored, warnings })
     }
 
     /// The selected groups that have members in the source.
@@ -133,7 +137,7 @@ impl Copier {
         target: &Layout,
         mirrors: &[Mirror],
         how: &Rehearsal<'_>,
-    ) -> Result<BTreeMap<TopicPartition, (LogPosition, i64)>> {
+    ) -> Result<(BTreeMap<TopicPartition, (LogPosition, i64)>, LastBatches)> {
         let (mut sources, mut targets, mut promoted) = (Vec::new(), Vec::new(), Vec::new());
         let mut added = Vec::new();
         for mirror in mirrors {
@@ -161,7 +165,8 @@ impl Copier {
         }
         let (ranges, inspections) =
             (self.source.ranges(&sources).await, self.target.inspect(&targets).await);
-        let (mut logs, mut copies) = (BTreeMap::new(), Vec::new());
+        let (mut logs, mut last_batches, mut copies) =
+            (BTreeMap::new(), BTreeMap::new(), Vec::new());
         for (at, (range, inspection)) in ranges.into_iter().zip(inspections).enumerate() {
             let (range, inspection, own) = (range?, inspection?, &targets[at].0);
             if promoted[at] {
@@ -179,6 +184,7 @@ impl Copier {
             copy.on_located(range);
             check_done(own, &copy)?;
             logs.insert(own.name(), (inspection.position, range.start));
+            last_batches.extend(inspection.batch.map(|it| (own.name(), it)));
             copies.extend((how.is_complete && !copy.is_verified()).then_some((own, copy)));
         }
         let wanted =
@@ -189,7 +195,7 @@ impl Copier {
                 return not_yet(format!("{own} ends with another batch than the source: {found}"));
             }
         }
-        Ok(logs)
+        Ok((logs, last_batches))
     }
 
     async fn check_groups(
