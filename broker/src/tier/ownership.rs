@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use util::locks;
 
 use super::services::{CALL_TIMEOUT, LEASE_MAX, Services, TaskError};
+use crate::control::SubmitError;
 
 /// For how long a starting broker withholds its tiers while the bucket does not answer.
 const STARTUP_WAIT: Duration = Duration::from_secs(10);
@@ -45,6 +46,8 @@ pub(super) struct Sighting {
     /// `None` also if it cannot be decoded.
     pub(super) owner: Option<Owner>,
     pub(super) standing: Standing,
+    /// Whether the token may only be unknown because this broker's metadata is behind.
+    may_be_stale: bool,
 }
 
 impl Ownership {
@@ -131,6 +134,11 @@ impl Ownership {
         match (&seen.object, &seen.owner) {
             (None, _) => "the bucket lacks the key `owner`, although the cluster has tiers".into(),
             (Some(_), None) => "the key `owner` in the bucket is not a token".into(),
+            _ if seen.may_be_stale => {
+                "the bucket has a token that this broker does not know, and the broker cannot \
+                 catch up with the controller"
+                    .into()
+            }
             (_, Some(owner)) if owner.cluster_id == *self.services.cluster_id => {
                 "the bucket belongs to another copy of this cluster, or to a later state of it"
                     .into()
@@ -141,7 +149,7 @@ impl Ownership {
         }
     }
 
-    /// Reads `owner`. Another token counts only if the metadata is current and has not changed.
+    /// Reads `owner`. If it has an unknown token, it catches up with the controller and judges again.
     pub(super) async fn look(&self, store: &TierStore) -> Result<Sighting, TaskError> {
         loop {
             let (before, read_at) = (self.services.image(), Instant::now());
@@ -156,14 +164,17 @@ impl Ownership {
                 tier_state::standing(image.bucket.as_deref(), token, !image.tiers.is_empty())
             };
             let standing = judge(&self.services.image());
+            let mut may_be_stale = false;
             if standing == Standing::Foreign {
-                self.services.membership.controller.catch_up(CALL_TIMEOUT).await.ok();
+                let caught_up = self.services.membership.controller.catch_up(CALL_TIMEOUT).await;
+                may_be_stale = caught_up.is_err()
+                    && owner.as_ref().is_some_and(|it| it.cluster_id == *self.services.cluster_id);
                 let now = self.services.image();
                 if now.bucket != before.bucket || now.tiers.is_empty() != before.tiers.is_empty() {
                     continue;
                 }
             }
-            return Ok(Sighting { read_at, object, owner, standing });
+            return Ok(Sighting { read_at, object, owner, standing, may_be_stale });
         }
     }
 
@@ -209,6 +220,9 @@ impl Ownership {
         let seen = self.look(store).await?;
         if seen.standing != Standing::Foreign {
             return Ok(false);
+        }
+        if seen.may_be_stale {
+            return Err(SubmitError::TimedOut.into());
         }
         bucket::check(&*store.bucket, &Uuid::new_v4().simple().to_string()).await?;
         let (nobody, token) = (Uuid::new_v4(), Uuid::new_v4());

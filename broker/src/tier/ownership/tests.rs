@@ -177,3 +177,19 @@ async fn another_cluster_that_writes_first_is_named_and_keeps_the_bucket() {
     assert_eq!(fixture.standing().await, Standing::Foreign);
     assert!(fixture.store.lease.check().is_err());
 }
+
+#[tokio::test]
+async fn a_broker_with_stale_metadata_blames_no_other_cluster_and_claims_nothing() {
+    let fixture = Fixture::start().await;
+    let _pause = fixture.broker.applying.lock().await;
+    fixture.submit(TierCommand::Rotate { seen: None, token: TOKEN }).await;
+    fixture.write_token(CLUSTER).await;
+    tokio::time::pause();
+    let problem = fixture.ownership.renew(&fixture.store).await.unwrap().unwrap();
+    assert!(problem.contains("cannot catch up with the controller"), "{problem}");
+    assert!(fixture.store.lease.check().is_err());
+
+    fixture.ownership.claim(&fixture.store).await.unwrap_err();
+    let seen = fixture.ownership.look(&fixture.store).await.unwrap();
+    assert_eq!(seen.owner.map(|it| it.token), Some(TOKEN));
+}
