@@ -27,13 +27,6 @@ pub enum CheckError {
     Inconsistent { observed: &'static str },
 }
 
-impl CheckError {
-    /// Whether the store may only be down. All other errors need an operator.
-    pub fn is_transient(&self) -> bool {
-        matches!(self, Self::Call(error) if error.failure == Failure::Unavailable)
-    }
-}
-
 /// Proves on the key `checks/{unique}` that the store allows writing, reading, listing and deleting,
 /// and that it rejects a second create and a write with a stale version.
 ///

@@ -49,6 +49,7 @@ async fn reads(bucket: &dyn Bucket) {
     ] {
         assert_eq!(bucket.get(key, range.clone()).await.unwrap(), expected, "{range:?}");
     }
+    assert_eq!(bucket.get_parts(key, &[1, 2, 5, 12, 20]).await.unwrap(), ["1", "234", "56789", ""]);
     let old = bucket.get_whole(key, 10).await.unwrap();
     assert_eq!(old.bytes, "0123456789");
     assert_eq!(bucket.get_whole(key, u64::MAX).await.unwrap(), old);

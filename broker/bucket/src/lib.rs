@@ -40,6 +40,16 @@ pub trait Bucket: Debug + Send + Sync {
     /// the object ends earlier.
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, BucketError>;
 
+    /// Like [`Self::get`] for the range between each two ascending `bounds`. A server gets one
+    /// request, but each part has its own allocation, so that it can be freed alone.
+    async fn get_parts(&self, key: &str, bounds: &[u64]) -> Result<Vec<Bytes>, BucketError> {
+        let mut parts = Vec::new();
+        for pair in bounds.windows(2) {
+            parts.push(self.get(key, pair[0]..pair[1]).await?);
+        }
+        Ok(parts)
+    }
+
     /// Reads a whole object with its version, or fails if it is larger than `max_bytes`.
     async fn get_whole(&self, key: &str, max_bytes: u64) -> Result<Object, BucketError>;
 

@@ -98,7 +98,7 @@ impl Cache {
         if let Some(slot) = self.get(key) {
             return Some(slot);
         }
-        let bytes = bytes + OVERHEAD_BYTES;
+        let bytes = self.cost(bytes);
         while is_ahead && self.unserved_bytes + bytes > self.bytes_max / 2 {
             self.evict(true)?;
         }
@@ -119,7 +119,7 @@ impl Cache {
 
     /// Records the end of a download, with the size of its result. `None` if it has failed.
     pub(crate) fn on_loaded(&mut self, key: &Key, bytes: Option<usize>) {
-        self.update(key, bytes.unwrap_or(0) + OVERHEAD_BYTES, bytes.is_some());
+        self.update(key, self.cost(bytes.unwrap_or(0)), bytes.is_some());
     }
 
     /// Records a read of a block. Returns whether it was the first.
@@ -137,6 +137,12 @@ impl Cache {
         let is_idle = |it: &Entry| it.used_at.elapsed() >= IDLE_MAX && !it.is_loading();
         let idle = self.entries.iter().filter(|(_, it)| is_idle(it)).map(|(key, _)| key.clone());
         Vec::from_iter(idle).iter().for_each(|key| drop(self.remove(key)));
+    }
+
+    /// A block has at least one batch, however large. It counts as at most half of the memory, or it
+    /// would never be cached together with its manifest and its footer.
+    fn cost(&self, bytes: usize) -> usize {
+        bytes.min(self.bytes_max / 2) + OVERHEAD_BYTES
     }
 
     /// Evicts the first entry in the order, if that is allowed.

@@ -1,16 +1,18 @@
 //! Finds the block of an offset: through the manifest, a page and a footer, each from the cache or
 //! the bucket.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::join_all;
 use metadata::{ManifestId, Tier, Uuid};
 use tier_state::{Abort, Block, Contents, Footer, Manifest, Page, Span, keys};
 use tokio::time::sleep;
 
-use crate::cache::{Key, Value};
-use crate::store::Direction;
+use crate::cache::{Key, Slot, Value};
 use crate::{TierError, TierStore};
 
 /// What is reserved for a manifest or a page until its size is known.
@@ -61,6 +63,14 @@ impl Object {
     pub(crate) fn block_key(&self, index: usize) -> Key {
         (self.key.clone(), Some(index))
     }
+
+    /// Checks a downloaded block, and returns it with its size.
+    fn check(&self, index: usize, block: Option<Bytes>) -> Result<(Bytes, usize), TierError> {
+        let block = block.unwrap_or_default();
+        self.footer.check(index, &block).map_err(TierError::format(&self.key))?;
+        let size = block.len();
+        Ok((block, size))
+    }
 }
 
 impl TierStore {
@@ -83,16 +93,26 @@ impl TierStore {
                 None => return Err(Miss::Absent),
             }
         };
-        let loading = async {
-            let loaded = load.await;
-            self.cache().on_loaded(&key, loaded.as_ref().ok().map(|(_, bytes)| *bytes));
-            loaded.map(|(value, _)| Arc::new(value) as Value)
-        };
         let value = match slot.get() {
             Some(value) => value,
-            None => slot.get_or_init(|| loading).await,
+            None => self.fill(&slot, &key, load).await,
         };
         Ok(value.clone()?.downcast().expect("a key has one kind of value"))
+    }
+
+    /// Runs `load` for `slot`, unless another task does.
+    async fn fill<'a, T: Send + Sync + 'static>(
+        &self,
+        slot: &'a Slot,
+        key: &Key,
+        load: impl Future<Output = Result<(T, usize), TierError>>,
+    ) -> &'a Result<Value, TierError> {
+        let loading = async {
+            let loaded = load.await;
+            self.cache().on_loaded(key, loaded.as_ref().ok().map(|(_, bytes)| *bytes));
+            loaded.map(|(value, _)| Arc::new(value) as Value)
+        };
+        slot.get_or_init(|| loading).await
     }
 
     /// The committed manifest of `tier`. Its start may be below the tier's.
@@ -218,16 +238,48 @@ impl TierStore {
         index: usize,
         access: Access,
     ) -> Result<Bytes, Miss> {
-        let positions = object.footer.positions(index);
-        let size = (positions.end - positions.start) as usize;
-        let load = async {
-            self.throttle(Direction::Down, size).await;
-            let _downloading = self.downloads.acquire().await;
-            let bytes = self.get(&object.key, positions).await?;
-            object.footer.check(index, &bytes).map_err(TierError::format(&object.key))?;
-            Ok((bytes, size))
+        let Range { start, end } = object.footer.positions(index);
+        let download =
+            async { object.check(index, self.get_blocks(&object.key, &[start, end]).await?.pop()) };
+        let size = (end - start) as usize;
+        Ok(Bytes::clone(&*self.cached(object.block_key(index), size, access, download).await?))
+    }
+
+    /// Starts one download for the first missing blocks of `indexes`, as far as there is memory for
+    /// reading ahead.
+    pub(crate) fn download_ahead(self: &Arc<Self>, object: Object, indexes: Range<usize>) {
+        let slots = {
+            let cache = &mut self.cache();
+            let Some(first) =
+                indexes.clone().find(|it| cache.get(&object.block_key(*it)).is_none())
+            else {
+                return;
+            };
+            Vec::from_iter((first..indexes.end).map_while(|index| {
+                let (key, positions) = (object.block_key(index), object.footer.positions(index));
+                let size = (positions.end - positions.start) as usize;
+                cache
+                    .get(&key)
+                    .is_none()
+                    .then(|| Some((index, cache.get_or_reserve(&key, size, true)?)))?
+            }))
         };
-        Ok(Bytes::clone(&*self.cached(object.block_key(index), size, access, load).await?))
+        let Some((first, _)) = slots.first() else { return };
+        let mut bounds = vec![object.footer.positions(*first).start];
+        bounds.extend(slots.iter().map(|(index, _)| object.footer.positions(*index).end));
+        let store = self.clone();
+        tokio::spawn(async move {
+            let blocks = store.get_blocks(&object.key, &bounds).shared();
+            let mut loads = Vec::new();
+            for (at, (index, slot)) in slots.into_iter().enumerate() {
+                let (store, object, blocks) = (&store, &object, blocks.clone());
+                loads.push(async move {
+                    let load = async { object.check(index, blocks.await?.get(at).cloned()) };
+                    store.fill(&slot, &object.block_key(index), load).await;
+                });
+            }
+            join_all(loads).await;
+        });
     }
 }
 

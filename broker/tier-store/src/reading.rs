@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use metadata::{Tier, Uuid};
 use records::BatchHeader;
-use tier_state::{Abort, Manifest};
+use tier_state::{Abort, Manifest, Span};
 use tokio::time::Instant;
 use util::locks;
 
@@ -20,7 +20,10 @@ use crate::index::{Access, Miss};
 use crate::store::FailedRead;
 use crate::{TierError, TierStore};
 
-const BLOCKS_AHEAD: usize = 8;
+/// Reading ahead gets this many blocks with one request, because a request costs a server about as much
+/// as a block does.
+const BLOCKS_PER_REQUEST: usize = 8;
+const REQUESTS_AHEAD: usize = 3;
 /// The most reads that wait for a download.
 const WAITING_MAX: usize = 20_000;
 /// For how long a failed read is reported. A consumer that is stuck repeats it sooner.
@@ -156,17 +159,16 @@ impl TierStore {
     }
 
     async fn read_ahead(self: Arc<Self>, tier: Arc<Tier>, mut offset: i64, until: i64) {
-        for _ in 0..BLOCKS_AHEAD {
+        for _ in 0..REQUESTS_AHEAD {
             if offset >= until.min(tier.end_offset) {
                 return;
             }
             let Ok(object) = self.locate(&tier, offset, Access::Ahead).await else { return };
-            let index = object.footer.block_of(offset);
-            offset = object.footer.blocks[index].end_offset;
-            if self.cache().get(&object.block_key(index)).is_none() {
-                let store = self.clone();
-                tokio::spawn(async move { store.block(&object, index, Access::Ahead).await.ok() });
-            }
+            let (footer, first) = (&object.footer, object.footer.block_of(offset));
+            let end = (first + 1).next_multiple_of(BLOCKS_PER_REQUEST).min(footer.blocks.len());
+            let end = end.min(footer.block_of(until - 1).saturating_add(1));
+            offset = footer.blocks[end - 1].end_offset;
+            self.download_ahead(object, first..end);
         }
     }
 
@@ -175,6 +177,17 @@ impl TierStore {
         if let Some(error) = error {
             failed.insert(tier, FailedRead { offset, error: error.clone(), at: Instant::now() });
         } else if failed.get(&tier).is_some_and(|it| it.offset == offset || !it.error.is_loss()) {
+            failed.remove(&tier);
+        }
+    }
+
+    /// Stops reporting a failed read of `object`, which has just been read whole.
+    pub(crate) fn forget_failed_read(&self, tier: Uuid, object: &Span) {
+        let mut failed = locks::lock(&self.failed_reads);
+        if failed
+            .get(&tier)
+            .is_some_and(|it| (object.start_offset..object.end_offset).contains(&it.offset))
+        {
             failed.remove(&tier);
         }
     }

@@ -67,7 +67,7 @@ pub struct TierStore {
     /// The reads that wait for a download, by tier and offset.
     pub(crate) waiting: Mutex<BTreeMap<(Uuid, i64), Waker>>,
     pub(crate) failed_reads: Mutex<BTreeMap<Uuid, FailedRead>>,
-    pub(crate) downloads: Semaphore,
+    downloads: Semaphore,
     /// A permit for each KiB.
     upload_memory: Semaphore,
     /// In bytes per second, by [`Direction`].
@@ -147,6 +147,19 @@ impl TierStore {
         let bytes = self.call(self.bucket.get(key, range)).await?;
         self.counters.downloaded_bytes.add(bytes.len() as u64);
         Ok(bytes)
+    }
+
+    /// Downloads consecutive blocks for consumers. See [`Bucket::get_parts`].
+    pub(crate) async fn get_blocks(
+        &self,
+        key: &str,
+        bounds: &[u64],
+    ) -> Result<Vec<Bytes>, TierError> {
+        self.throttle(Direction::Down, (bounds[bounds.len() - 1] - bounds[0]) as usize).await;
+        let _downloading = self.downloads.acquire().await;
+        let blocks = self.call(self.bucket.get_parts(key, bounds)).await?;
+        self.counters.downloaded_bytes.add(blocks.iter().map(|it| it.len() as u64).sum());
+        Ok(blocks)
     }
 
     /// Reads a manifest or a page.

@@ -43,6 +43,11 @@ impl Bucket for Memory {
             .slice(range.start as usize..range.end as usize))
     }
 
+    async fn get_parts(&self, key: &str, bounds: &[u64]) -> Result<Vec<Bytes>, BucketError> {
+        let bytes = self.get_whole(key, u64::MAX).await?.bytes;
+        Ok(bounds.windows(2).map(|it| bytes.slice(it[0] as usize..it[1] as usize)).collect())
+    }
+
     async fn get_whole(&self, key: &str, _: u64) -> Result<Object, BucketError> {
         sleep(LATENCY).await;
         let bytes = self.objects.lock().unwrap().get(key).cloned().ok_or(BucketError {
@@ -205,10 +210,13 @@ async fn many_readers_share_the_memory_and_download_little_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_does_not_wait_for_each_block() {
+async fn a_reader_needs_no_wait_and_no_request_for_each_block() {
     let mut it = Fixture::new(5, 128).await;
     let (tier, begin) = (it.commit(0).await, Instant::now());
+    let before = it.store.counters.requests.get();
     consume(it.store.clone(), tier, 0..640).await.unwrap();
+    let requests = it.store.counters.requests.get() - before;
+    assert!(requests < 5 * 32 / 4, "{requests}");
     assert!(begin.elapsed() < LATENCY * (5 * 32 / 4), "{:?}", begin.elapsed());
 }
 
@@ -266,4 +274,41 @@ async fn the_rate_limit_delays_uploads() {
         it.upload(10).await.unwrap();
     }
     assert!((17..=20).contains(&begin.elapsed().as_secs()), "{:?}", begin.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_ends_the_report_of_an_object_that_was_put_back() {
+    let mut it = Fixture::new(2, 10).await;
+    let (tier, key) = (it.commit(0).await, it.bucket.keys(&keys::objects(TIER)).remove(1));
+    let object = it.bucket.objects.lock().unwrap().remove(&key).unwrap();
+    consume(it.store.clone(), tier.clone(), 0..20).await.unwrap_err();
+    it.store.check_from(&tier, 0, u64::MAX).await.unwrap();
+    assert_eq!(it.store.failed_reads().len(), 1);
+    it.bucket.put(&key, object).await.unwrap();
+    it.store.check_from(&tier, 0, u64::MAX).await.unwrap();
+    assert!(it.store.failed_reads().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_is_larger_than_the_memory_is_served() {
+    let mut it = Fixture::new(1, 3).await;
+    let tier = it.commit(0).await;
+    let options = Options { memory_bytes: 1 << 16, object_bytes: 1 << 10, lease: LATENCY };
+    let store = Arc::new(TierStore::new(it.bucket.clone(), options));
+    let mut large = BatchBuilder::new(3);
+    large.push_next(0, None, Some(&[0; 1 << 17]));
+    let mut object = ObjectBuilder::new(TIER, 3, 1 << 10, 0);
+    object.push(&large.build().unwrap(), i64::MAX);
+    let (span, last_batch) = it.store.write_object(TIER, object, 0).await.unwrap().unwrap();
+    it.manifest.push_object(span, last_batch);
+    consume(store.clone(), tier, 0..3).await.unwrap();
+
+    let tier = it.commit(0).await;
+    let wanted =
+        Wanted { offset: 3, max_bytes: 1, at_least_one_batch: true, local_start_offset: 4 };
+    tokio::time::timeout(Duration::from_secs(60), store.download(&tier, 3)).await.unwrap();
+    let Poll::Ready(Ok(records)) = store.poll_read(&tier, wanted, || ()) else {
+        panic!("not cached")
+    };
+    assert!(records.chunks[0].len() > 1 << 17);
 }

@@ -93,7 +93,10 @@ impl TierStore {
                 bytes += object.size_bytes.max(bytes_max / 256);
                 let _memory = self.reserve_upload(self.object_bytes / CHECK_PARTS).await;
                 self.throttle(Direction::Down, object.size_bytes as usize).await;
-                self.check_object(tier.id, object).await.or_else(|error| note(object, error))?;
+                match self.check_object(tier.id, object).await {
+                    Ok(()) => self.forget_failed_read(tier.id, object),
+                    Err(error) => note(object, error)?,
+                }
             }
         }
         Ok((tier.end_offset, losses))

@@ -152,15 +152,20 @@ impl S3 {
 #[async_trait]
 impl Bucket for S3 {
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, BucketError> {
+        Ok(self.get_parts(key, &[range.start, range.end]).await?.pop().unwrap_or_default())
+    }
+
+    async fn get_parts(&self, key: &str, bounds: &[u64]) -> Result<Vec<Bytes>, BucketError> {
         self.call("read", key, async {
-            key::validate_range(&range)?;
-            let range = range.start.min(OFFSET_MAX - 1)..range.end.min(OFFSET_MAX);
+            bounds.windows(2).try_for_each(|it| key::validate_range(&(it[0]..it[1])))?;
+            let [start, .., end] = *bounds else { return Ok(Vec::new()) };
+            let range = start.min(OFFSET_MAX - 1)..end.min(OFFSET_MAX);
             match self.start_get(&self.path(key)?, Some(range)).await {
                 // The object ends before the range.
                 Err(it) if errors::status(&it) == Some(StatusCode::RANGE_NOT_SATISFIABLE) => {
-                    Ok(Bytes::new())
+                    Ok(vec![Bytes::new(); bounds.len() - 1])
                 }
-                response => read_body(response?).await,
+                response => read_body(response?, bounds).await,
             }
         })
         .await
@@ -176,7 +181,8 @@ impl Bucket for S3 {
                 return Err(Cause::unavailable("the response has no ETag; check the server"));
             };
             let modified_ms = response.meta.last_modified.timestamp_millis();
-            Ok(Object { bytes: read_body(response).await?, version, modified_ms })
+            let bytes = read_body(response, &[0, u64::MAX]).await?.pop().unwrap_or_default();
+            Ok(Object { bytes, version, modified_ms })
         })
         .await
     }
@@ -219,18 +225,28 @@ impl fmt::Debug for S3 {
     }
 }
 
-/// Reads exactly the range that the response announces, which lies within the requested one.
-async fn read_body(response: GetResult) -> Result<Bytes, Cause> {
-    let length = usize::try_from(response.range.end - response.range.start).unwrap_or(usize::MAX);
-    let wrong_length = || Cause::unavailable(format!("the response does not have {length} bytes"));
-    let mut bytes = Vec::new();
-    bytes.try_reserve_exact(length).map_err(|error| Cause::unavailable(error.to_string()))?;
-    let mut chunks = response.into_stream();
-    while let Some(chunk) = chunks.next().await.transpose()? {
-        if chunk.len() > length - bytes.len() {
-            return Err(wrong_length());
+/// Reads exactly the range that the response announces, which lies within the requested one, and cuts
+/// it at `bounds`.
+async fn read_body(response: GetResult, bounds: &[u64]) -> Result<Vec<Bytes>, Cause> {
+    let Range { start, end } = response.range;
+    let wrong_length =
+        || Cause::unavailable(format!("the response does not have {} bytes", end - start));
+    let (mut chunks, mut chunk, mut parts) = (response.into_stream(), Bytes::new(), Vec::new());
+    for pair in bounds.windows(2) {
+        let length = pair[1].min(end).saturating_sub(pair[0].max(start));
+        let (length, mut part) = (usize::try_from(length).unwrap_or(usize::MAX), Vec::new());
+        part.try_reserve_exact(length).map_err(|error| Cause::unavailable(error.to_string()))?;
+        while part.len() < length {
+            if chunk.is_empty() {
+                chunk = chunks.next().await.transpose()?.ok_or_else(wrong_length)?;
+            }
+            part.extend_from_slice(&chunk.split_to(chunk.len().min(length - part.len())));
         }
-        bytes.extend_from_slice(&chunk);
+        parts.push(part.into());
     }
-    if bytes.len() == length { Ok(bytes.into()) } else { Err(wrong_length()) }
+    while chunk.is_empty() {
+        let Some(next) = chunks.next().await.transpose()? else { return Ok(parts) };
+        chunk = next;
+    }
+    Err(wrong_length())
 }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use bucket::{Bucket, BucketError, Entry, Failure, Object, Version, check};
+use bucket::{Bucket, BucketError, CheckError, Entry, Failure, Object, Version, check};
 use bytes::Bytes;
 
 use crate::{assert_mentions, open};
@@ -94,7 +94,6 @@ async fn each_defect_is_named_and_the_scratch_key_is_deleted_if_possible() {
     ] {
         let error = check(&Unfit(directory.clone(), defect), "1").await.unwrap_err();
         assert_mentions(&error, &[text]);
-        assert!(!error.is_transient());
         let is_left = matches!(defect, Defect::DeletesNothing | Defect::Denies("delete"));
         assert_eq!(directory.list("", None).await.unwrap().len(), usize::from(is_left));
     }
@@ -102,5 +101,6 @@ async fn each_defect_is_named_and_the_scratch_key_is_deleted_if_possible() {
     check(&*directory, "1").await.unwrap();
 
     root.close().unwrap();
-    assert!(check(&*directory, "1").await.unwrap_err().is_transient());
+    let error = check(&*directory, "1").await.unwrap_err();
+    assert!(matches!(error, CheckError::Call(it) if it.failure == Failure::Unavailable));
 }
