@@ -146,6 +146,11 @@ impl Services {
         image.brokers.keys().find(|id| image.is_active(**id)) == Some(&self.me)
     }
 
+    pub(super) fn count_active_brokers(&self) -> usize {
+        let image = self.image();
+        image.brokers.keys().filter(|id| image.is_active(**id)).count()
+    }
+
     /// The time by which tiered records expire.
     pub(super) fn trusted_ms(&self) -> i64 {
         match mutants::active(Mutant::TrustLeaderClock) {
