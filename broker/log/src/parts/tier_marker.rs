@@ -21,11 +21,25 @@ impl TierMarker {
         if !listing.has(FILE_NAME) {
             return Ok(Self::default());
         }
-        let TextFile::Verified(text) = TextFile::read(&directory.join(FILE_NAME))? else {
-            return Ok(Self::default());
+        Self::read(&directory.join(FILE_NAME))
+    }
+
+    fn read(path: &Path) -> Result<Self, StorageError> {
+        let parse = |(topic, tier): (&str, &str)| topic.parse().ok().zip(tier.trim().parse().ok());
+        let ids = match TextFile::read(path)? {
+            TextFile::Verified(text) | TextFile::Unverified(text) => {
+                text.split_once(' ').and_then(parse)
+            }
+            TextFile::Missing | TextFile::Corrupt => None,
         };
-        let parse = |(topic, tier): (&str, &str)| topic.parse().ok().zip(tier.parse().ok());
-        Ok(Self(text.split_once(' ').and_then(parse).map(Box::new)))
+        if ids.is_none() {
+            tracing::warn!(
+                "{} is corrupt, so only the metadata names this log's tier; after a metadata \
+                 recovery, look for it with `janus tier status --bucket`",
+                path.display()
+            );
+        }
+        Ok(Self(ids.map(Box::new)))
     }
 
     pub(crate) fn tier_of(&self, topic_id: Uuid) -> Option<Uuid> {
@@ -49,5 +63,19 @@ impl TierMarker {
     pub(crate) fn clear(&mut self, directory: &Path) -> Result<(), StorageError> {
         self.0 = None;
         disk::remove(&directory.join(FILE_NAME))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_whose_trailing_blanks_were_stripped_still_names_its_tier() {
+        let (directory, [topic, tier]) =
+            (tempfile::tempdir().unwrap(), [1, 2].map(Uuid::from_u128));
+        std::fs::write(directory.path().join(FILE_NAME), format!("{topic} {tier}\n")).unwrap();
+        let marker = TierMarker::read(&directory.path().join(FILE_NAME)).unwrap();
+        assert_eq!(marker.tier_of(topic), Some(tier));
     }
 }
