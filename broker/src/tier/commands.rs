@@ -6,7 +6,7 @@ use std::sync::Arc;
 use config::setting;
 use futures::{StreamExt, TryStreamExt, stream};
 use metadata::control::{CreateTopic, TierCommand};
-use metadata::{ClusterImage, REMOTE_STORAGE_ENABLE, Tier, TierState, Uuid};
+use metadata::{ClusterImage, Tier, TierState, Uuid};
 use tier_protocol::{
     Attachment, BucketStatus, ClaimEffect, ClaimPreview, LeaderStatus, Loss, Offsets, Report,
     StoredTier, Survey, TierStatus, Verified,
@@ -204,7 +204,8 @@ impl TierCommands<'_> {
             verifying::plan(&leader, store, &tier.in_doubt(&self.services.image())).await?
         {
             effect.stored =
-                Some(Offsets { start: it.manifest.start_offset, end: it.manifest.end_offset });
+                Some(Offsets { start: it.manifest.start_offset, end: it.stored_end_offset });
+            effect.lost = Offsets { start: it.stored_end_offset, end: it.manifest.end_offset };
             updating::apply_retention(&leader, store, &mut it.manifest).await?;
             (effect.displaces_log, effect.retained_from) =
                 (it.displaces_log, it.manifest.start_offset);
@@ -233,14 +234,8 @@ impl TierCommands<'_> {
             .buffered(READS_AT_ONCE)
             .try_collect::<()>()
             .await?;
-        let fixed = [
-            (REMOTE_STORAGE_ENABLE, "true"),
-            ("cleanup.policy", "delete"),
-            ("retention.ms", "-1"),
-            ("retention.bytes", "-1"),
-        ];
         let mut configs = wanted.configs;
-        configs.extend(fixed.map(|(key, value)| (key.into(), value.into())));
+        configs.extend(Attachment::FIXED_CONFIGS.map(|(key, value)| (key.into(), value.into())));
         let topic = CreateTopic {
             name: wanted.topic.into(),
             id: Uuid::new_v4(),

@@ -156,8 +156,10 @@ pub struct ClaimEffect {
     pub partition: i32,
     /// The offsets of the leader's log.
     pub local: Offsets,
-    /// The offsets that the tier would have. `None` if the bucket has no manifest of it.
+    /// The offsets that the bucket has. `None` if it has no manifest of the tier.
     pub stored: Option<Offsets>,
+    /// The offsets that were tiered, and are now neither in the bucket nor in the leader's log.
+    pub lost: Offsets,
     /// Whether the logs would become strays.
     pub displaces_log: bool,
     /// Retention would then delete the offsets below this one.
@@ -174,6 +176,16 @@ pub struct Attachment {
     pub configs: BTreeMap<String, String>,
     /// The tier of each partition that has one.
     pub tiers: Vec<(i32, Uuid)>,
+}
+
+impl Attachment {
+    /// These replace `configs`, so that nothing in the topic expires.
+    pub const FIXED_CONFIGS: [(&str, &str); 4] = [
+        ("remote.storage.enable", "true"),
+        ("cleanup.policy", "delete"),
+        ("retention.ms", "-1"),
+        ("retention.bytes", "-1"),
+    ];
 }
 
 impl Request for TierRequest {

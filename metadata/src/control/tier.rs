@@ -1,7 +1,8 @@
 //! Commits the tiers of partitions, and the tokens of the bucket.
 //!
 //! A leader's command names its leader epoch and the manifest that it has built on, so a delayed one
-//! changes nothing. No command lowers the start or the end of a tier.
+//! changes nothing. No command lowers the start of a tier. Only a verification lowers its end, when the
+//! bucket lacks records that the leader can upload again.
 
 use std::sync::Arc;
 
@@ -209,6 +210,8 @@ fn verify(
         after.recovering = true;
         replica_states::record_unclean_election(state, &mut after);
     }
+    // The leader's log has the records that a bucket of an earlier state lacks, and must keep them.
+    let tier = &Tier { end_offset: tier.start_offset, ..*tier };
     // Recovered metadata may predate the setting.
     let config = with_tiering(state.image, &before.id.topic);
     Ok(config.into_iter().chain([with_manifest(tier, manifest, before), after.into()]).collect())

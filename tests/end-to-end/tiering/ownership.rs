@@ -42,7 +42,9 @@ fn a_new_cluster_restores_a_topic_from_the_bucket_alone() {
             let error = new.janus("tier restore orders").run().expect_failure(1);
             assert!(error.contains("janus tier claim"), "{error}");
             new.janus("tier claim").run().expect_failure(2);
-            assert_eq!(new.janus_json("tier claim --dry-run")["claimed"], false);
+            let preview = new.janus_json("tier claim --dry-run");
+            assert_eq!(preview["claimed"], false);
+            assert_eq!(preview["unattached_tiers"].as_array().unwrap().len(), 2);
             assert_eq!(files(&bucket(lost)), keys);
 
             new.allow_logged_error("tier_unverified");
@@ -133,5 +135,53 @@ fn soak_a_cluster_that_is_rolled_back_to_snapshots_does_not_fork_its_tier() {
         assert!(conditions.contains("a later state"), "{conditions}");
         cluster.janus_json("tier claim --yes");
         assert!(read(cluster, "orders") == records, "the tier was forked");
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_what_an_older_copy_of_the_bucket_lacks_is_uploaded_again_or_named() {
+    with_cluster(&settings(&["--tiered", EAGER]), |cluster| {
+        let copy = cluster.scratch_dir().join("copy");
+        let write_and_upload = |seed| {
+            for topic in ["kept", "deleted"] {
+                write(cluster, topic, seed, 4);
+                eventually("every record is in the bucket", || {
+                    (status(cluster, topic)["tiers"][0]["untiered_bytes"] == 0).then_some(())
+                });
+            }
+            wait_until_tiered(cluster, "deleted");
+        };
+        cluster.create_topic("kept", 1, &TIERED[..2]);
+        cluster.create_topic("deleted", 1, &TIERED);
+        write_and_upload(1);
+        cluster.janus("down").run_successfully();
+        Program::new("cp")
+            .split_args("-a")
+            .argument(bucket(cluster))
+            .argument(&copy)
+            .run_successfully();
+        cluster.janus("up --detach").run_successfully();
+        write_and_upload(2);
+        let records = read(cluster, "kept");
+        cluster.janus("down").run_successfully();
+        fs::remove_dir_all(bucket(cluster)).unwrap();
+        fs::rename(&copy, bucket(cluster)).unwrap();
+        cluster.janus("up --detach").run_successfully();
+        wait_for_condition(cluster, "bucket_not_owned", true);
+        cluster.allow_logged_error("tier_unverified");
+        cluster.allow_logged_error("deleted-0: neither the bucket nor the leader has");
+
+        let claimed = cluster.janus_json("tier claim --yes");
+        cluster.janus_json("config set topic kept local.retention.bytes=1");
+        wait_until_all_is_uploaded(cluster, "kept");
+        cluster.janus_json("tier status kept --verify");
+        assert!(read(cluster, "kept") == records, "records that the brokers had are lost");
+        let [deleted, kept] = [0, 1].map(|it| &claimed["partitions"][it]);
+        assert!(
+            deleted["lost_offsets"].as_i64() > Some(0) && kept["lost_offsets"] == 0,
+            "{claimed}"
+        );
+        assert!(kept["end_offset"].as_i64() < kept["local_end_offset"].as_i64(), "{claimed}");
     });
 }

@@ -3,11 +3,11 @@
 use anyhow::Result;
 use clap::Args;
 use serde_json::json;
-use tier_protocol::{ClaimEffect, ClaimPreview, Offsets, TierRequest, TierResponse};
+use tier_protocol::{ClaimEffect, ClaimPreview, Offsets, StoredTier, TierRequest, TierResponse};
 
 use super::brokers::{Brokers, Reports, unexpected, wait_for};
 use super::format_offsets;
-use super::status::{name, unavailability};
+use super::status::{name, unavailability, use_of};
 use crate::arguments::GlobalOptions;
 use crate::output::{confirm, print_stderr};
 
@@ -30,7 +30,13 @@ impl Claim {
         reports.check_complete()?;
         let (broker, bucket) = reports.broker_with_bucket()?;
         let preview = preview(&brokers, &reports).await?;
-        let effects = if preview.is_owned { Vec::new() } else { describe(&preview, &reports) };
+        let (mut effects, mut unattached) = (Vec::new(), Vec::new());
+        if !preview.is_owned {
+            unattached = brokers.survey(broker).await?;
+            unattached.retain(|it| it.problem.is_none() && use_of(it) == "unattached");
+            effects = describe(&preview, &reports);
+            effects.extend(unattached.iter().map(describe_unattached));
+        }
         let mut is_claimed = false;
         if !self.dry_run && !preview.is_owned {
             if !self.yes || output.wants_notes() {
@@ -59,6 +65,7 @@ impl Claim {
                 "local_end_offset": it.local.end,
                 "start_offset": it.stored.map(|it| it.start),
                 "end_offset": it.stored.map(|it| it.end),
+                "lost_offsets": it.lost.end - it.lost.start,
                 "displaces_log": it.displaces_log,
                 "retained_from": it.stored.map(|_| it.retained_from),
             })
@@ -69,6 +76,7 @@ impl Claim {
             "previous_owner": preview.owner,
             "claimed": is_claimed,
             "partitions": Vec::from_iter(partitions),
+            "unattached_tiers": Vec::from_iter(unattached.iter().map(|it| it.id)),
         });
         Ok(output.print_json_or_message(&document, || match is_claimed {
             true => format!("claimed {}", bucket.url),
@@ -107,7 +115,7 @@ fn describe(preview: &ClaimPreview, reports: &Reports) -> Vec<String> {
         Some(id) => {
             format!("cluster {id} has written to the bucket; if it still runs, it stops uploading")
         }
-        None => "the bucket names no owner".into(),
+        None => "the key `owner` is missing or unreadable; a cluster that uses the bucket stops uploading".into(),
     };
     let others = reports.tiers.iter().filter_map(|it| match &*it.state {
         "deleted" => Some(format!("{}: its tier is deleted, and its objects will be", name(it))),
@@ -125,6 +133,10 @@ fn describe_effect(effect: &ClaimEffect) -> String {
         return format!("{partition}: the bucket lacks its tier, so it will serve no client");
     };
     let mut text = format!("{partition}: the bucket has offsets {}", format_offsets(stored));
+    if effect.lost.start < effect.lost.end {
+        let lost = format_offsets(effect.lost);
+        text += &format!("; it lacks offsets {lost}, which stay unreadable after the claim");
+    }
     if effect.displaces_log {
         let local = format_offsets(effect.local);
         text += &format!("; the local logs, with offsets {local}, become strays");
@@ -134,6 +146,16 @@ fn describe_effect(effect: &ClaimEffect) -> String {
         text += &format!("; retention deletes offsets {expired}");
     }
     text
+}
+
+fn describe_unattached(tier: &StoredTier) -> String {
+    format!(
+        "{}-{}: the bucket has offsets {} in a tier that no partition of this cluster uses; only `janus \
+         tier restore` brings them back",
+        tier.topic,
+        tier.partition,
+        format_offsets(tier.offsets)
+    )
 }
 
 fn pending(reports: &Reports) -> Vec<String> {

@@ -82,8 +82,15 @@ impl Restore {
         });
         let document = json!({ "topic": topic, "restored": Vec::from_iter(partitions) });
         output.print_json_or_message(&document, || {
-            let lines = restored.iter().map(|it| {
-                format!("restored {} with offsets {}", name(it), format_offsets(it.offsets))
+            let lines = restored.iter().map(|it| match it.offsets.start < it.offsets.end {
+                true => {
+                    format!("restored {} with offsets {}", name(it), format_offsets(it.offsets))
+                }
+                false => format!(
+                    "restored {}, which is empty and continues at offset {}",
+                    name(it),
+                    it.offsets.end
+                ),
             });
             Vec::from_iter(lines).join("\n")
         })?;
@@ -94,6 +101,12 @@ impl Restore {
     /// Never guesses among topics or tiers.
     fn plan(&self, stored: &[StoredTier]) -> Result<Attachment> {
         let topic = &self.topic;
+        let is_fixed = |key: &&String| Attachment::FIXED_CONFIGS.iter().any(|it| it.0 == *key);
+        if let Some(key) = self.config.iter().map(|it| &it.0).find(is_fixed) {
+            bail!(
+                "--config: {key} cannot be set in a restore; set it afterwards with `janus config set`"
+            );
+        }
         let named = stored.iter().filter(|it| {
             it.problem.is_none()
                 && it.topic == *topic
@@ -164,6 +177,12 @@ mod tests {
         let restore = Line::parse_from(format!("restore {words}").split(' ')).restore;
         let tiers = restore.plan(stored).map_err(|it| it.to_string())?.tiers;
         Ok(tiers.into_iter().map(|it| (it.0, it.1.as_u128())).collect())
+    }
+
+    #[test]
+    fn a_setting_that_the_restore_would_replace_is_rejected() {
+        let error = plan("orders --config retention.ms=5", &[]).unwrap_err();
+        assert!(error.contains("retention.ms cannot be set"), "{error}");
     }
 
     fn tier(id: u128, topic_id: u128, partition: i32) -> StoredTier {

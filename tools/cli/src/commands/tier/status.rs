@@ -46,7 +46,11 @@ impl Status {
         if self.bucket {
             let mut stored = brokers.survey(reports.broker_with_bucket()?.0).await?;
             stored.retain(|it| self.topic.as_ref().is_none_or(|name| *name == it.topic));
-            return print_stored(common, &stored);
+            // A tier that is being deleted loses its manifest before its record.
+            let kept = stored.iter().filter(|it| use_of(it) != "deleted");
+            let problems = Vec::from_iter(kept.filter_map(|it| it.problem.clone()));
+            print_stored(common, &stored)?;
+            return fail_with(&problems);
         }
         let tiers =
             reports.tiers.iter().filter(|it| self.topic.is_none() || it.topic == self.topic);
@@ -64,14 +68,14 @@ impl Status {
             problems.extend(row.problems().iter().map(|it| format!("{}: {it}", name(row.tier))));
         }
         print_rows(common, &reports, &rows, &problems)?;
-        if let Some(first) = problems.first() {
-            bail!(
-                "found {}; the first is: {first}",
-                plain_count_with_noun(problems.len(), "problem")
-            );
-        }
+        fail_with(&problems)?;
         reports.check_complete()
     }
+}
+
+fn fail_with(problems: &[String]) -> Result<()> {
+    let Some(first) = problems.first() else { return Ok(()) };
+    bail!("found {}; the first is: {first}", plain_count_with_noun(problems.len(), "problem"))
 }
 
 /// Reads all objects of `tier`. `None` if its record cannot be relied on, or it is being deleted.
@@ -122,7 +126,15 @@ pub(super) fn bucket_problems(reports: &Reports) -> Vec<String> {
         };
         Some(format!("broker {id}: {problem}"))
     });
-    problems.collect()
+    let mut urls = reports.buckets.iter().filter_map(|(id, it)| Some((id, &it.as_ref()?.url)));
+    let differing = urls.next().and_then(|(first, url)| {
+        let (other, other_url) = urls.find(|it| it.1 != url)?;
+        Some(format!(
+            "broker {first} has the bucket {url}, but broker {other} has {other_url}; give all brokers the \
+             same janus.remote.url"
+        ))
+    });
+    differing.into_iter().chain(problems).collect()
 }
 
 /// Why the partition of `tier` serves no client.
