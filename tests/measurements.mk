@@ -17,7 +17,7 @@ bench: build tools-bench ## Compare Janus with Apache Kafka, for about an hour
 # directory to measure another build. FLAGS='--only replay' measures one part.
 BENCH_RESULTS ?= $(HOME)/.cache/janus/benchmarks
 BENCH_PAGES ?= docs/benchmarks
-bench-pages: $(if $(wildcard $(BENCH_RESULTS)/programs),,build) tools-bench tools-mirrormaker ## Write all benchmark pages from one build, for hours
+bench-pages: $(if $(wildcard $(BENCH_RESULTS)/programs),,build) tools-bench tools-mirrormaker tools-s3 ## Write all benchmark pages from one build, for hours
 	@deploy/setup/packages default-jdk-headless git kcat valgrind
 	python3 tests/benchmarks/publish.py $(CARGO_TARGET_DIR)/release $(BENCH_RESULTS) $(BENCH_PAGES) $(FLAGS)
 

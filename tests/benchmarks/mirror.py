@@ -6,32 +6,25 @@ Both copy the same topics from one Apache Kafka to one Janus. docs/benchmarks/RE
 import argparse
 import json
 import os
-import re
-import select
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 import time
-from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from servers import check_running, cluster, daemon, empty_directory, is_listening, send_signal
+from load import CORES, Figures, Load, Topics, client, machine, megabytes, reset_peak_memory
+from servers import cluster, daemon, empty_directory, is_listening, send_signal
 
 from harness.local import LocalCluster
 from harness.programs import binary, location, write_properties
-from harness.waiting import wait_until
 
 SOURCE = "localhost:7001"
-LOAD = Path(__file__).with_name("MirrorLoad.java")
 PARTITIONS = 12
-TIMEOUT_S = 900
 PREFAULTED_LEAD_BYTES = 64 << 20
-CORES = len(os.sched_getaffinity(0))
 # The options of Kafka's start scripts.
 JAVA = ("java", "-Xms256m", "-Xmx2g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:MaxInlineLevel=15")
 JAVA += ("-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent")
@@ -95,44 +88,6 @@ FULL = Sizes(3, 3, 2_000_000, 1000, 20, 100, 1_000_000)
 QUICK = Sizes(1, 1, 20_000, 200, 5, 2, 20_000)
 
 
-@dataclass
-class Topics:
-    cluster: str
-    names: list[str]
-    partitions: int
-
-
-class Load:
-    """MirrorLoad.java, which describes the commands."""
-
-    def __init__(self, process: subprocess.Popen[str], root: Path) -> None:
-        self.process, self.root = process, root
-
-    def __call__(self, command: str, topics: Topics, *more: object) -> float:
-        assert self.process.stdin and self.process.stdout
-        words = (command, topics.cluster, ",".join(topics.names), topics.partitions, *more)
-        print(*words, file=self.process.stdin, flush=True)
-        deadline = time.monotonic() + TIMEOUT_S
-        while not select.select([self.process.stdout], [], [], 1)[0]:
-            check_running(self.root)
-            assert time.monotonic() < deadline, f"the client's command {command} timed out"
-        line = self.process.stdout.readline()
-        assert line, f"the client failed in its command {command}:\n{(self.root / 'load.log').read_text()[-2000:]}"
-        return float(line)
-
-    def wait_for_end(self, topics: Topics, end: float, on_progress: Callable[[float], None] = lambda _: None) -> None:
-        """Polls less often with more partitions, because each poll takes CPU time from the measurement."""
-        interval = max(0.02, len(topics.names) * topics.partitions / 5000)
-
-        def is_reached() -> bool:
-            check_running(self.root)
-            current = self("end", topics)
-            on_progress(current)
-            return current == end
-
-        wait_until(f"{topics.names[0]} to reach {end:.0f}", is_reached, interval, TIMEOUT_S)
-
-
 @contextmanager
 def prefaulted_pages(directory: Path, size: int, records: int, end: float) -> Iterator[Callable[[float], None]]:
     """Holds page cache for a backlog. The yielded function frees it ahead of the end offset that it is given.
@@ -157,26 +112,25 @@ class Tool:
 
     name: str
     directory: Path
+    target: str
     prefix: str
 
     def copy_of(self, topics: Topics) -> Topics:
-        return Topics("target", [self.prefix + it for it in topics.names], topics.partitions)
+        return Topics(self.target, [self.prefix + it for it in topics.names], topics.partitions)
 
-    def proc(self, file: str) -> Path:
-        return Path("/proc", (self.directory / "pid").read_text().strip(), file)
+    def proc(self) -> Path:
+        return Path("/proc", (self.directory / "pid").read_text().strip())
 
     def cpu_seconds(self) -> float:
-        user, system = self.proc("stat").read_text().rpartition(")")[2].split()[11:13]
+        user, system = (self.proc() / "stat").read_text().rpartition(")")[2].split()[11:13]
         return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
     def peak_megabytes(self) -> float:
-        [kibibytes] = re.findall(r"VmHWM:\s*(\d+)", self.proc("status").read_text())
-        return int(kibibytes) * 1024 / 1e6
+        return megabytes(self.proc(), "VmHWM")
 
     @contextmanager
     def turn(self) -> Iterator[None]:
-        # This resets the peak of the resident memory.
-        self.proc("clear_refs").write_text("5")
+        reset_peak_memory(self.proc())
         send_signal(self.directory, signal.SIGCONT)
         yield
         send_signal(self.directory, signal.SIGSTOP)
@@ -185,15 +139,10 @@ class Tool:
 class Benchmark:
     def __init__(self, root: Path, target: str, load: Load, sizes: Sizes) -> None:
         self.root, self.target, self.load, self.sizes = root, target, load, sizes
-        # For each metric and subject, the value of each round.
-        self.figures: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
-
-    def record(self, metric: str, subject: str, value: float) -> None:
-        print(f"{time.strftime('%H:%M:%S')} {metric} of {subject}: {value:.2f}", file=sys.stderr, flush=True)
-        self.figures[metric][subject].append(value)
+        self.figures = Figures()
 
     def create(self, names: list[str], partitions: int) -> Topics:
-        topics = Topics("source", names, partitions)
+        topics = Topics(SOURCE, names, partitions)
         self.load("create", topics)
         self.load.wait_for_end(topics, 0)
         return topics
@@ -211,7 +160,7 @@ class Benchmark:
         source = write_properties(self.root / "source.properties", {"bootstrap.servers": SOURCE})
         selection = ("--topics", "|".join(name for it in topics for name in it.names), "--prefix", f"{name}.")
         command = (binary("janus"), "--bootstrap", self.target, "mirror", "run", name, "--source", source, *selection)
-        with self.start(Tool(name, self.root / name, f"{name}."), list(topics), *command) as tool:
+        with self.start(Tool(name, self.root / name, self.target, f"{name}."), list(topics), *command) as tool:
             yield tool
 
     @contextmanager
@@ -220,7 +169,8 @@ class Benchmark:
         file = write_properties(self.root / "mirrormaker.properties", settings)
         java = (*JAVA, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", f"{location('MIRRORMAKER_LIBS')}/*")
         command = (*java, "org.apache.kafka.connect.mirror.MirrorMaker", file, "--clusters", "target")
-        with self.start(Tool("mirrormaker", self.root / "mirrormaker", "source."), list(topics), *command) as tool:
+        tool = Tool("mirrormaker", self.root / "mirrormaker", self.target, "source.")
+        with self.start(tool, list(topics), *command):
             yield tool
 
     def catch_up(self, bulk: Topics, tools: list[Tool]) -> None:
@@ -229,15 +179,15 @@ class Benchmark:
         end = self.load("end", bulk)
         # No measurement shares the machine with the writeback of an earlier one.
         os.sync()
-        self.record("rate", "consumer", gigabytes * 1000 / self.load("read", bulk, records))
+        self.figures.record("rate", "consumer", gigabytes * 1000 / self.load("read", bulk, records))
         for tool in tools:
             with prefaulted_pages(self.root, int(gigabytes * 1e9), records, end) as release:
                 cpu_seconds, began = tool.cpu_seconds(), time.monotonic()
                 with tool.turn():
                     self.load.wait_for_end(tool.copy_of(bulk), end, release)
-                self.record("rate", tool.name, gigabytes * 1000 / (time.monotonic() - began))
-            self.record("cpu", tool.name, (tool.cpu_seconds() - cpu_seconds) / gigabytes)
-            self.record("memory", tool.name, tool.peak_megabytes())
+                self.figures.record("rate", tool.name, gigabytes * 1000 / (time.monotonic() - began))
+            self.figures.record("cpu", tool.name, (tool.cpu_seconds() - cpu_seconds) / gigabytes)
+            self.figures.record("memory", tool.name, tool.peak_megabytes())
             os.sync()
         self.load("trim", bulk)
         # The copier follows the source's log start at its next turn.
@@ -246,15 +196,15 @@ class Benchmark:
                 self.load("trim", tool.copy_of(bulk))
 
     def keep_up(self, steady: Topics, tools: list[Tool]) -> None:
-        load = (steady.names[0], self.sizes.steady_rate, self.sizes.steady_seconds)
-        self.record("lag", "source", self.load("lag", steady, *load))
+        load = (SOURCE, steady.names[0], self.sizes.steady_rate, self.sizes.steady_seconds)
+        self.figures.record("lag", "source", self.load("lag", steady, *load))
         for tool in tools:
             copy = tool.copy_of(steady)
             with tool.turn():
                 # It first copies the records of the other tool's turn.
                 self.load.wait_for_end(copy, self.load("end", steady))
                 lag = self.load("lag", copy, *load)
-            self.record("lag", tool.name, lag)
+            self.figures.record("lag", tool.name, lag)
 
     def compare_tools(self) -> None:
         bulk, steady = self.create(["bulk"], PARTITIONS), self.create(["steady"], PARTITIONS)
@@ -276,26 +226,18 @@ class Benchmark:
                     end = self.load("end", topics)
                     with copier.turn():
                         self.load.wait_for_end(copier.copy_of(topics), end)
-                    self.record("memory", name, copier.peak_megabytes())
+                    self.figures.record("memory", name, copier.peak_megabytes())
 
 
-def measure(root: Path, sizes: Sizes) -> dict[str, dict[str, list[float]]]:
+def measure(root: Path, sizes: Sizes) -> Figures:
     target = LocalCluster(root / "janus")
     options = " ".join(f"--set {key}={value}" for key, value in BROKER_SETTINGS.items())
     kafka = (*JAVA, "-cp", f"{location('KAFKA_BENCH_HOME')}/libs/*")
-    # Log4j would write to standard output, which has the client's results.
-    client = ("java", "-Xmx1g", "-Dlog4j2.level=OFF", "-cp", f"{location('KAFKA_CLIENTS_LIBS')}/*", LOAD)
     with ExitStack() as stack:
         listeners = [{"listeners": f"PLAINTEXT://{SOURCE}"}]
         stack.enter_context(cluster("kafka", root, listeners, SOURCE_SETTINGS, kafka_java=kafka))
         stack.enter_context(target.running(f"--port 0 --brokers 1 --controllers 1 {options}"))
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-        log = stack.enter_context((root / "load.log").open("w"))
-        process = stack.enter_context(
-            subprocess.Popen([*client, SOURCE, target.bootstrap], **pipes, stderr=log, text=True)
-        )
-        stack.callback(process.kill)
-        benchmark = Benchmark(root, target.bootstrap, Load(process, root), sizes)
+        benchmark = Benchmark(root, target.bootstrap, stack.enter_context(client(root)), sizes)
         benchmark.compare_tools()
         benchmark.compare_partition_counts()
     return benchmark.figures
@@ -319,8 +261,7 @@ def main() -> None:
         "sizes": asdict(sizes),
         "kafka": version(location("KAFKA_BENCH_HOME") / "libs", "kafka-clients"),
         "mirrormaker": version(location("MIRRORMAKER_LIBS"), "connect-mirror"),
-        "cores": CORES,
-        "cpu": next(iter(re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())), os.uname().machine),
+        **machine(),
     }
     shutil.rmtree(root)
     print(json.dumps(report))

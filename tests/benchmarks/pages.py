@@ -6,6 +6,9 @@ from collections.abc import Iterable
 import plot
 from parts import SCALE_RUNS, Result
 
+# The label, the reference's label, the metric, the subject, the reference, and the target for their ratio.
+Comparison = tuple[str, str, str, str, str, tuple[str, float] | None]
+
 MODES = {"raft": "Raft mode", "zookeeper": "ZooKeeper mode"}
 # The names in a report must not change, but these say more in a table.
 METRICS = {
@@ -101,13 +104,26 @@ def share_groups_page(header: str, results: dict[str, Result]) -> dict[str, str]
     return {"share-groups.md": f"# {title}\n\n{header}\n\n{kafka_table(results['share-groups'])}\n"}
 
 
+def ratio_table(figures: Result, comparisons: list[Comparison]) -> str:
+    rows = []
+    for name, other, metric, subject, reference, target in comparisons:
+        ours, theirs = figures[metric][subject], figures[metric][reference]
+        ratios = [it / base for it, base in zip(ours, theirs, strict=True)]
+        ratio, verdict = statistics.median(ratios), "-"
+        if target:
+            bound, limit = target
+            is_met = ratio <= limit if bound == "at most" else ratio >= limit
+            verdict = f"{bound} {limit}: {'met' if is_met else '**missed**'}"
+        rows.append([name, other, spread(ours), spread(theirs), spread(ratios), verdict])
+    return table(["Metric", "Reference", "Janus", "Reference's figure", "Ratio", "Target"], 2, rows)
+
+
 def mirror_page(header: str, results: dict[str, Result]) -> dict[str, str]:
     report = results["mirror"]
     figures, sizes = report["figures"] | {"instructions": results["mirror-overhead"]["counts"]}, report["sizes"]
     few, many = (f"{it * sizes['wide_partitions']:,} partitions" for it in (10, 100))
     rate = f"{sizes['steady_rate']:,} records per second"
-    # The label, the reference's label, the metric, the subject, the reference, and the target for their ratio.
-    comparisons = [
+    comparisons: list[Comparison] = [
         ("Copier's CPU per GB, s", "MirrorMaker", "cpu", "copier", "mirrormaker", ("at most", 0.2)),
         ("Copier's peak memory, MB", "MirrorMaker", "memory", "copier", "mirrormaker", ("at most", 0.2)),
         (f"p99 lag at {rate}, ms", "MirrorMaker", "lag", "copier", "mirrormaker", ("at most", 0.5)),
@@ -124,24 +140,38 @@ def mirror_page(header: str, results: dict[str, Result]) -> dict[str, str]:
             ("at most", 1.03),
         ),
     ]
-    rows = []
-    for name, other, metric, subject, reference, target in comparisons:
-        ours, theirs = figures[metric][subject], figures[metric][reference]
-        ratios = [it / base for it, base in zip(ours, theirs, strict=True)]
-        ratio, verdict = statistics.median(ratios), "-"
-        if target:
-            bound, limit = target
-            is_met = ratio <= limit if bound == "at most" else ratio >= limit
-            verdict = f"{bound} {limit}: {'met' if is_met else '**missed**'}"
-        rows.append([name, other, spread(ours), spread(theirs), spread(ratios), verdict])
     sections = [
         f"# `janus mirror` compared with MirrorMaker 2\n\n{header}",
         f"From `make bench-pages FLAGS='--only mirror mirror-overhead'`, on {report['cores']} cores of "
         f"{report['cpu']}. The source is Apache Kafka {report['kafka']}, "
         f"and MirrorMaker has version {report['mirrormaker']}.",
-        table(["Metric", "Reference", "Janus", "Reference's figure", "Ratio", "Target"], 2, rows),
+        ratio_table(figures, comparisons),
     ]
     return {"mirror.md": "\n\n".join(sections) + "\n"}
+
+
+def tiered_page(header: str, results: dict[str, Result]) -> dict[str, str]:
+    report = results["tiered"]
+    sizes, twin = report["sizes"], "An untiered twin"
+    rate, partitions = f"{sizes['steady_rate'] * 1024 / 1e6:.0f} MB/s", f"{sizes['failover_topics'] * 100:,} partitions"
+    few, many = (f"{it * sizes['few_objects']:,} objects" for it in (1, 10))
+    comparisons: list[Comparison] = [
+        ("Healing a broker, s", twin, "healing", "tiered", "untiered", ("at most", 0.2)),
+        (f"Producers' p99 at {rate}, ms", twin, "p99", "tiered", "untiered", ("at most", 1.5)),
+        (f"Failover with {partitions}, s", twin, "failover", "tiered", "untiered", ("at most", 1.1)),
+        ("Catching up from S3, MB/s", "curl", "rate", "one", "curl", ("at least", 0.7)),
+        ("The same in 200 partitions, 50 ms away", "The row above", "rate", "wide", "one", ("at least", 0.5)),
+        ("Memory for 50 readers, MB", "`janus.remote.memory.bytes`", "memory", "readers", "limit", ("at most", 1.25)),
+        (f"Startup with {many}, ms", few, "startup", "many", "few", ("at most", 1.1)),
+        (f"Idle memory with {many}, MB", few, "memory", "many", "few", ("at most", 1.1)),
+    ]
+    sections = [
+        f"# Tiered storage\n\n{header}",
+        f"From `make bench-pages FLAGS='--only tiered'`, on {report['cores']} cores of {report['cpu']}, which the "
+        "S3 server shares.",
+        ratio_table(report["figures"], comparisons),
+    ]
+    return {"tiered-storage.md": "\n\n".join(sections) + "\n"}
 
 
 def failover_gaps(suite: Result) -> dict[str, list[list[float]]]:
@@ -201,6 +231,7 @@ PARTS_OF_PAGES = {
     kafka_page: ["replay", "cluster"],
     share_groups_page: ["share-groups"],
     mirror_page: ["mirror", "mirror-overhead"],
+    tiered_page: ["tiered"],
     modes_page: ["commits", "data-path", "failover", *SCALE_RUNS],
     campaigns_page: ["campaigns"],
 }

@@ -89,15 +89,20 @@ def data_path(build: Build) -> Result:
     return {"records": instructions.RECORDS, "counts": counts}
 
 
-def mirror(build: Build) -> Result:
-    """The comparison has its own network namespace if possible, because Kafka gets fixed ports."""
-    modules = f"{TESTS / 'harness/python'}:{TESTS / 'compatibility'}"
-    environment = {**os.environ, "JANUS_BIN_DIR": str(build.programs), "PYTHONPATH": modules}
-    command = [TESTS / "setup/isolate", sys.executable, TESTS / "benchmarks/mirror.py", build.results / "mirror"]
-    try:
-        return json.loads(subprocess.check_output(command + ["--quick"] * build.is_quick, env=environment))
-    except subprocess.SubprocessError as error:
-        raise MeasurementError(str(error)) from error
+def script(name: str, *wrapper: str | Path) -> Callable[[Build], Result]:
+    """The program NAME.py of this directory. It has its own network namespace if possible, for its fixed ports."""
+
+    def measure(build: Build) -> Result:
+        modules = f"{TESTS / 'harness/python'}:{TESTS / 'compatibility'}"
+        environment = {**os.environ, "JANUS_BIN_DIR": str(build.programs), "PYTHONPATH": modules}
+        program = [sys.executable, TESTS / f"benchmarks/{name}.py", build.results / name]
+        command = [TESTS / "setup/isolate", *wrapper, *program, *["--quick"] * build.is_quick]
+        try:
+            return json.loads(subprocess.check_output(command, env=environment))
+        except subprocess.SubprocessError as error:
+            raise MeasurementError(str(error)) from error
+
+    return measure
 
 
 def mirror_overhead(build: Build) -> Result:
@@ -126,8 +131,9 @@ PARTS: dict[str, Callable[[Build], Result]] = {
     "cluster": bench(KAFKA, CLUSTER),
     "secure": bench(f"--secure {KAFKA}", "throughput-plain"),
     "share-groups": bench(KAFKA, "queue"),
-    "mirror": mirror,
+    "mirror": script("mirror"),
     "mirror-overhead": mirror_overhead,
+    "tiered": script("tiered", TESTS / "setup/seaweedfs"),
     "commits": bench("--mode zookeeper --peer raft --warm-up 300 --turns 5", "cold-start metadata-commits"),
     "data-path": data_path,
     "failover": failover,

@@ -12,7 +12,9 @@ import java.util.Random;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.locks.LockSupport;
+import java.util.function.Supplier;
 import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.OffsetSpec;
@@ -27,27 +29,29 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * MirrorLoad SOURCE TARGET: the client of mirror.py. It stays in one JVM, so that its code is compiled when it counts.
+ * The client of mirror.py and tiered.py. It stays in one JVM, so that its code is compiled when it counts.
  *
- * <p>Each input line is a command, and gets one line with a number. A command starts with a cluster, which is "source"
- * or "target", a list of topics, and the number of partitions of each.
+ * <p>Each input line is a command, and gets one line with a number. A command starts with a cluster's bootstrap
+ * servers, a list of topics, and the number of partitions of each.
  */
-public class MirrorLoad {
+public class Load {
     private static final int RECORD_BYTES = 1024;
     private static final int RECORDS_PER_BATCH = 100;
     private static final Duration POLL = Duration.ofMillis(100);
     private static final byte[] NOISE = new byte[1 << 20];
+    private static final Map<String, Object> SINGLES = Map.of(
+        "batch.size", 0, "linger.ms", 0, "max.request.size", 16 << 20, "retry.backoff.ms", 20,
+        "retry.backoff.max.ms", 20);
 
     public static void main(String[] args) throws Exception {
         new Random(1).nextBytes(NOISE);
-        Map<String, String> addresses = Map.of("source", args[0], "target", args[1]);
         Map<String, Admin> admins = new HashMap<>();
-        addresses.forEach((name, it) -> admins.put(name, Admin.create(Map.of("bootstrap.servers", it))));
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             String[] words = line.split(" ");
-            String address = addresses.get(words[1]);
-            Admin admin = admins.get(words[1]);
+            String address = words[1];
+            Supplier<Admin> admin =
+                () -> admins.computeIfAbsent(address, it -> Admin.create(Map.of("bootstrap.servers", it)));
             List<String> topics = List.of(words[2].split(","));
             int count = Integer.parseInt(words[3]);
             List<TopicPartition> partitions = new ArrayList<>();
@@ -57,13 +61,17 @@ public class MirrorLoad {
                 }
             }
             System.out.println(switch (words[0]) {
-                case "create" -> create(admin, topics, count);
-                case "end" -> end(admin, partitions);
-                case "trim" -> trim(admin, partitions);
+                case "create" -> create(admin.get(), topics, count);
+                case "end" -> end(admin.get(), partitions);
+                case "trim" -> trim(admin.get(), partitions);
                 case "fill" -> fill(address, partitions, Integer.parseInt(words[4]));
                 case "read" -> read(address, partitions, Integer.parseInt(words[4]));
                 case "lag" -> lag(
-                    args[0], words[4], address, partitions, Integer.parseInt(words[5]), Integer.parseInt(words[6]));
+                    words[4], words[5], address, partitions, Integer.parseInt(words[6]), Integer.parseInt(words[7]));
+                case "crowd" -> crowd(address, partitions, Integer.parseInt(words[4]), Integer.parseInt(words[5]));
+                case "singles" -> singles(address, partitions, Integer.parseInt(words[4]));
+                case "latency" -> latency(address, partitions, Integer.parseInt(words[4]), Integer.parseInt(words[5]));
+                case "kill" -> kill(address, partitions, Integer.parseInt(words[4]), Long.parseLong(words[5]));
                 default -> throw new IllegalArgumentException(line);
             });
         }
@@ -103,9 +111,14 @@ public class MirrorLoad {
     }
 
     private static KafkaProducer<byte[], byte[]> producer(String address, int lingerMs) {
-        Map<String, Object> config = Map.of(
-            "bootstrap.servers", address, "linger.ms", lingerMs, "batch.size", 128 << 10, "send.buffer.bytes", -1,
-            "max.block.ms", 600_000, "request.timeout.ms", 300_000, "delivery.timeout.ms", 600_000);
+        return producer(address, Map.of("linger.ms", lingerMs));
+    }
+
+    private static KafkaProducer<byte[], byte[]> producer(String address, Map<String, Object> changed) {
+        Map<String, Object> config = new HashMap<>(Map.of(
+            "bootstrap.servers", address, "batch.size", 128 << 10, "send.buffer.bytes", -1,
+            "max.block.ms", 600_000, "request.timeout.ms", 300_000, "delivery.timeout.ms", 600_000));
+        config.putAll(changed);
         return new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
     }
 
@@ -118,14 +131,19 @@ public class MirrorLoad {
     }
 
     private static void send(KafkaProducer<byte[], byte[]> producer, String topic, int partition, long number) {
+        send(producer, new TopicPartition(topic, partition), number, () -> { });
+    }
+
+    private static void send(KafkaProducer<byte[], byte[]> producer, TopicPartition to, long number, Runnable onAck) {
         byte[] value = new byte[RECORD_BYTES];
         System.arraycopy(NOISE, Math.floorMod(number * 1021, NOISE.length - RECORD_BYTES), value, 0, RECORD_BYTES);
         ByteBuffer.wrap(value).putLong(number);
-        producer.send(new ProducerRecord<>(topic, partition, null, value), (ignored, error) -> {
+        producer.send(new ProducerRecord<>(to.topic(), to.partition(), null, value), (ignored, error) -> {
             if (error != null) {
                 error.printStackTrace();
                 Runtime.getRuntime().halt(1);
             }
+            onAck.run();
         });
     }
 
@@ -165,11 +183,7 @@ public class MirrorLoad {
             CompletableFuture<Void> sending = CompletableFuture.runAsync(() -> {
                 long began = System.nanoTime();
                 for (int number = 0; number < lags.length; number++) {
-                    long due = began + number * 1_000_000_000L / rate;
-                    while (System.nanoTime() < due) {
-                        LockSupport.parkNanos(due - System.nanoTime());
-                    }
-                    send(producer, topic, number % copy.size(), due);
+                    send(producer, topic, number % copy.size(), waitUntil(began + number * 1_000_000_000L / rate));
                 }
             });
             for (int read = 0; read < lags.length && !sending.isCompletedExceptionally(); ) {
@@ -179,8 +193,80 @@ public class MirrorLoad {
             }
             sending.get();
         }
-        // The first tenth includes the start of both clients.
-        long[] steady = Arrays.copyOfRange(lags, lags.length / 10, lags.length);
+        return p99(lags);
+    }
+
+    /** The p99 in milliseconds from a record's scheduled send to its acknowledgment. */
+    private static double latency(String address, List<TopicPartition> partitions, int rate, int seconds) {
+        long[] latencies = new long[rate * seconds];
+        try (var producer = producer(address, 5)) {
+            producer.partitionsFor(partitions.get(0).topic());
+            long began = System.nanoTime();
+            for (int number = 0; number < latencies.length; number++) {
+                int index = number;
+                long due = began + number * 1_000_000_000L / rate;
+                // One wake-up sends the records of a millisecond.
+                waitUntil(due + Math.floorMod(began - due, 1_000_000));
+                TopicPartition to = partitions.get(number / RECORDS_PER_BATCH % partitions.size());
+                send(producer, to, number, () -> latencies[index] = System.nanoTime() - due);
+            }
+        }
+        return p99(latencies);
+    }
+
+    /** The seconds in which several consumers, each with its own partitions, read the records. */
+    private static double crowd(String address, List<TopicPartition> partitions, int records, int consumers) {
+        long began = System.nanoTime();
+        int each = partitions.size() / consumers;
+        var reads = IntStream.range(0, consumers).mapToObj(it -> CompletableFuture.runAsync(
+            () -> read(address, partitions.subList(it * each, (it + 1) * each), records / consumers),
+            task -> new Thread(task).start()));
+        reads.toList().forEach(CompletableFuture::join);
+        return (System.nanoTime() - began) / 1e9;
+    }
+
+    /** Writes batches of one record to each partition. */
+    private static double singles(String address, List<TopicPartition> partitions, int batches) {
+        try (var producer = producer(address, SINGLES)) {
+            for (int number = 0; number < batches; number++) {
+                writeToEach(producer, partitions);
+            }
+        }
+        return batches;
+    }
+
+    private static void writeToEach(KafkaProducer<byte[], byte[]> producer, List<TopicPartition> partitions) {
+        partitions.forEach(it -> send(producer, it.topic(), it.partition(), 0));
+        producer.flush();
+    }
+
+    /** The seconds from the kill of a broker's process until each partition that it led has acknowledged a record. */
+    private static double kill(String address, List<TopicPartition> partitions, int broker, long pid) {
+        try (var producer = producer(address, SINGLES)) {
+            List<TopicPartition> led = partitions.stream().map(TopicPartition::topic).distinct()
+                .flatMap(it -> producer.partitionsFor(it).stream()).filter(it -> it.leader().id() == broker)
+                .map(it -> new TopicPartition(it.topic(), it.partition())).toList();
+            if (led.size() < partitions.size() / 4) {
+                throw new IllegalStateException("broker " + broker + " leads only " + led.size() + " partitions");
+            }
+            writeToEach(producer, led);
+            long began = System.nanoTime();
+            ProcessHandle.of(pid).orElseThrow().destroyForcibly();
+            writeToEach(producer, led);
+            return (System.nanoTime() - began) / 1e9;
+        }
+    }
+
+    private static long waitUntil(long due) {
+        while (System.nanoTime() < due) {
+            LockSupport.parkNanos(due - System.nanoTime());
+        }
+        return due;
+    }
+
+    /** In milliseconds, without the first tenth, which includes the start of the clients. */
+    private static double p99(long[] nanoseconds) {
+        long[] steady = Arrays.copyOfRange(nanoseconds, nanoseconds.length / 10, nanoseconds.length);
         Arrays.sort(steady);
         return steady[(int) (steady.length * 0.99)] / 1e6;
     }
