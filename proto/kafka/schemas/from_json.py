@@ -6,7 +6,7 @@ usage: from_json.py KAFKA_LIBS
 KAFKA_LIBS is the `libs` folder of a Kafka distribution. The definitions are facts about the wire
 (names, types, versions, defaults); Kafka's descriptions and comments stay behind. Every API that a
 broker shares with clients and admin tools is taken; the RPCs between brokers and controllers, and
-streams groups, are not. README.md says how the files read.
+those of streams groups, are not. README.md says how the files read.
 """
 
 import json
@@ -45,6 +45,14 @@ SHARE_GROUP_RECORDS = [
     "ShareGroupStatePartitionMetadata",
     "ShareSnapshot",
     "ShareUpdate",
+]
+STREAMS_GROUP_RECORDS = [
+    "StreamsGroupMetadata",
+    "StreamsGroupMemberMetadata",
+    "StreamsGroupTargetAssignmentMetadata",
+    "StreamsGroupTargetAssignmentMember",
+    "StreamsGroupCurrentMemberAssignment",
+    "StreamsGroupTopology",
 ]
 # The tagged fields that only Janus has, by the line that they follow. Kafka skips them.
 JANUS_FIELDS = {
@@ -157,7 +165,8 @@ def main():
         write(snake(name), [clients[name]])
     write("consumer_offsets", [coordinator[name] for name in CONSUMER_OFFSETS])
     records = coordinator | jar["kafka-transaction-coordinator"] | jar["kafka-share-coordinator"]
-    for name in [*CONSUMER_GROUP_RECORDS, *SHARE_GROUP_RECORDS, "TransactionLog"]:
+    group_records = [*CONSUMER_GROUP_RECORDS, *SHARE_GROUP_RECORDS, *STREAMS_GROUP_RECORDS]
+    for name in [*group_records, "TransactionLog"]:
         write(snake(name), [records[f"{name}Key"], records[f"{name}Value"]])
 
 

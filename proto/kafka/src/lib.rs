@@ -15,7 +15,7 @@
 //! then.
 //!
 //! What this crate does not do: it neither looks into record batches nor opens sockets, and it has
-//! no streams groups or controller RPCs. Unknown tagged fields are not kept.
+//! no RPCs of streams groups or controllers. Unknown tagged fields are not kept.
 
 mod json;
 pub mod messages;

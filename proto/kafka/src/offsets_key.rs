@@ -82,4 +82,16 @@ offsets_keys! {
     15 ShareStatePartitions ShareGroupStatePartitionMetadataKey;
     /// The topics that match a regular expression.
     16 RegularExpression ConsumerGroupRegularExpressionKey;
+    /// The epoch of a streams group.
+    17 StreamsGroup StreamsGroupMetadataKey;
+    /// The identity, process and endpoint of a streams group's member.
+    19 StreamsMemberMetadata StreamsGroupMemberMetadataKey;
+    /// The epoch of a streams group's target assignment.
+    20 StreamsTargetAssignmentMetadata StreamsGroupTargetAssignmentMetadataKey;
+    /// The target assignment of a streams group's member.
+    21 StreamsTargetAssignmentMember StreamsGroupTargetAssignmentMemberKey;
+    /// The epoch and the current assignment of a streams group's member.
+    22 StreamsCurrentMemberAssignment StreamsGroupCurrentMemberAssignmentKey;
+    /// The topology of a streams group.
+    23 StreamsTopology StreamsGroupTopologyKey;
 }

@@ -78,6 +78,12 @@ pub(crate) fn all_codecs() -> Vec<Codec> {
         ShareGroupTargetAssignmentMemberKey ShareGroupTargetAssignmentMemberValue
         ShareGroupCurrentMemberAssignmentKey ShareGroupCurrentMemberAssignmentValue
         ShareGroupStatePartitionMetadataKey ShareGroupStatePartitionMetadataValue
+        StreamsGroupMetadataKey StreamsGroupMetadataValue
+        StreamsGroupMemberMetadataKey StreamsGroupMemberMetadataValue
+        StreamsGroupTargetAssignmentMetadataKey StreamsGroupTargetAssignmentMetadataValue
+        StreamsGroupTargetAssignmentMemberKey StreamsGroupTargetAssignmentMemberValue
+        StreamsGroupCurrentMemberAssignmentKey StreamsGroupCurrentMemberAssignmentValue
+        StreamsGroupTopologyKey StreamsGroupTopologyValue
         ShareSnapshotKey ShareSnapshotValue
         ShareUpdateKey ShareUpdateValue
         TransactionLogKey TransactionLogValue
