@@ -34,7 +34,7 @@
 //! |---|---|
 //! | Interface | `request`, `reply`, `wire`, `coordinator` |
 //! | Classic groups | `group`, `membership`, `rebalance` |
-//! | Consumer groups | `consumer`, `consumer_requests`, `assignor`, `pattern`, `job` |
+//! | Consumer groups | `consumer`, `consumer_requests`, `assignment`, `assignor`, `pattern`, `job` |
 //! | Share groups | the same, and `share_requests` |
 //! | Offsets | `offsets`, `offset_requests`, `deletion` |
 //! | The log | `records`, `load` |
@@ -47,6 +47,7 @@ pub mod request;
 pub mod wire;
 
 mod admission;
+mod assignment;
 mod assignor;
 mod config;
 mod consumer;

@@ -7,9 +7,10 @@
 
 use coordinator_state::ClusterMetadataView;
 
-use super::state::{ClassicProtocolState, Member, ReconciliationState};
+use super::state::{ClassicProtocolState, Member};
 use super::{ModernGroup, embedded};
 use crate::Name;
+use crate::assignment::ReconciliationState;
 use crate::context::Context;
 use crate::group::CONSUMER;
 use crate::membership::MEMBER_ID_REQUIRED_VERSION;

@@ -57,7 +57,7 @@ impl ModernGroup {
                 subscribed_topic_regex: Some(
                     member.pattern.as_ref().map(to_wire_string).unwrap_or_default(),
                 ),
-                assignment: assignment(&current.partitions().copied().collect(), cluster),
+                assignment: assignment(&current.owned().copied().collect(), cluster),
                 target_assignment: assignment(&self.state.target_assignment(id), cluster),
                 member_type: if member.classic.is_some() {
                     CLASSIC_MEMBER

@@ -4,7 +4,7 @@
 use coordinator_state::ClusterMetadataView;
 
 use super::ModernGroup;
-use super::state::{CurrentAssignment, Member, ModernGroupChange, OwnedPartitions};
+use super::state::{Member, ModernGroupChange};
 use crate::Name;
 use crate::config::{Config, GroupType};
 use crate::context::Context;
@@ -29,7 +29,10 @@ impl ModernGroup {
         self.check_pattern_count(&context.config, request)?;
         if request.member_epoch != JOIN_EPOCH {
             self.validate_member(id, request.instance_id.as_ref())?;
-            check_epoch(&self.state.current_assignment(id), request)?;
+            let current = self.state.current_assignment(id);
+            if !current.accepts_epoch(request.member_epoch, request.owned.as_ref()) {
+                return Err(GroupError::FencedMemberEpoch);
+            }
         } else if let Some(old_id) = self.replaced_member_id(request)? {
             self.replace_static_member(context, &old_id, id);
         } else {
@@ -123,14 +126,7 @@ impl ModernGroup {
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             // Mark the static member as having left, but keep its partitions reserved until its
             // session times out.
-            let current = self.state.current_assignment(id);
-            let assigned = current.assigned.keys().map(|partition| (*partition, 0)).collect();
-            let left = CurrentAssignment {
-                epoch: STATIC_LEAVE_EPOCH,
-                assigned,
-                revoking: OwnedPartitions::new(),
-                ..*current
-            };
+            let left = self.state.current_assignment(id).reserved(STATIC_LEAVE_EPOCH);
             self.apply_change(ModernGroupChange::Current(id.clone(), Some(left.into())));
             self.update_revocation_timer(context, id);
         } else {
@@ -147,23 +143,6 @@ impl ModernGroup {
             heartbeat_interval_ms: 0,
             assignment: None,
         })
-    }
-}
-
-/// Checks the request's member epoch. The previous epoch is accepted too (the member missed a
-/// response), if the member owns only partitions that are still assigned to it.
-fn check_epoch(current: &CurrentAssignment, request: &ConsumerHeartbeat) -> Result<(), GroupError> {
-    let epoch = request.member_epoch;
-    let missed_response = epoch < current.epoch
-        && epoch == current.previous_epoch
-        && request
-            .owned
-            .as_ref()
-            .is_some_and(|owned| owned.iter().all(|it| current.assigned.contains_key(it)));
-    if epoch == current.epoch || missed_response {
-        Ok(())
-    } else {
-        Err(GroupError::FencedMemberEpoch)
     }
 }
 

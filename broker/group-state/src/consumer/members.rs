@@ -7,8 +7,9 @@ use coordinator_state::ClusterMetadataView;
 use tracing::info;
 
 use super::ModernGroup;
-use super::state::{CurrentAssignment, Member, ModernGroupChange, ReconciliationState};
+use super::state::{CurrentAssignment, Member, ModernGroupChange};
 use crate::Name;
+use crate::assignment::ReconciliationState;
 use crate::config::Config;
 use crate::context::Context;
 use crate::reply::GroupError;

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use coordinator_state::ClusterMetadataView;
 
 use super::state::{
-    ClassicProtocolState, CurrentAssignment, GroupEpoch, Member, ModernGroupChange, TargetEpoch,
+    ClassicProtocolState, CurrentAssignment, GroupEpoch, Member, ModernGroupChange,
 };
 use super::{ModernGroup, RollbackState, embedded, journal};
+use crate::assignment::TargetEpoch;
 use crate::config::{Config, GroupType};
 use crate::context::Context;
 use crate::group::{CONSUMER, ClassicGroup, ClassicGroupState};

@@ -1,7 +1,6 @@
 //! Which offset commits and fetches a consumer group accepts, and which offsets it keeps.
 
 use coordinator_state::ClusterMetadataView;
-use kafka::PartitionId;
 
 use super::ModernGroup;
 use crate::reply::GroupError;
@@ -41,11 +40,8 @@ impl ModernGroup {
         let partitions = commit.topics.iter().flat_map(|topic| {
             topic.partitions.iter().filter(|it| it.exists).map(|it| (topic.topic_id, it.partition))
         });
-        let is_owned = |partition: &PartitionId| {
-            let since = current.assigned.get(partition).or(current.revoking.get(partition));
-            since.is_some_and(|since| *since <= epoch)
-        };
-        let unowned: Partitions = partitions.filter(|it| !is_owned(it)).collect();
+        let unowned: Partitions =
+            partitions.filter(|it| !current.has_owned_since(it, epoch)).collect();
         if unowned.is_empty() {
             return Ok(None);
         }

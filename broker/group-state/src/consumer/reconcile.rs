@@ -7,7 +7,7 @@ use kafka::PartitionId;
 use mutants::Mutant;
 
 use super::ModernGroup;
-use super::state::{CurrentAssignment, ModernGroupChange, OwnedPartitions, ReconciliationState};
+use super::state::{CurrentAssignment, ModernGroupChange};
 use crate::config::GroupType;
 use crate::{Name, Partitions};
 
@@ -22,7 +22,8 @@ impl ModernGroup {
         subscription_changed: bool,
     ) {
         let current = self.state.current_assignment(id);
-        let is_waiting = self.state.is_reconciled(id) || may_own_any(reported, &current.revoking);
+        let may_own = |partition: &PartitionId| reported.is_none_or(|it| it.contains(partition));
+        let is_waiting = self.state.is_reconciled(id) || current.revoking.keys().any(may_own);
         if is_waiting && !subscription_changed {
             return;
         }
@@ -33,7 +34,7 @@ impl ModernGroup {
         };
         let epoch = self.state.assignment_epoch();
         let next = match self.group_type {
-            GroupType::Consumer => next_assignment(&current, epoch, &target, reported, is_taken),
+            GroupType::Consumer => current.next(epoch, &target, may_own, is_taken),
             GroupType::Share => CurrentAssignment::shared(epoch, current.epoch, target),
         };
         if next != *current {
@@ -64,53 +65,5 @@ impl ModernGroup {
             })
         });
         target
-    }
-}
-
-fn may_own_any(reported: Option<&Partitions>, partitions: &OwnedPartitions) -> bool {
-    partitions.keys().any(|partition| reported.is_none_or(|it| it.contains(partition)))
-}
-
-/// Computes a member's next assignment. The member first revokes what is not in its target. Only
-/// then does it advance to the target's epoch and receive the partitions that are free.
-fn next_assignment(
-    current: &CurrentAssignment,
-    target_epoch: i32,
-    target: &Partitions,
-    reported: Option<&Partitions>,
-    is_taken: impl Fn(&PartitionId) -> bool,
-) -> CurrentAssignment {
-    let previous_epoch = current.epoch;
-    let (mut assigned, mut revoking): (OwnedPartitions, OwnedPartitions) =
-        current.assigned.iter().partition(|(partition, _)| target.contains(partition));
-    if may_own_any(reported, &current.revoking) {
-        revoking.extend(&current.revoking);
-    }
-    if may_own_any(reported, &revoking) {
-        let progress = ReconciliationState::Unrevoked;
-        return CurrentAssignment {
-            epoch: current.epoch,
-            previous_epoch,
-            progress,
-            assigned,
-            revoking,
-        };
-    }
-    for partition in target {
-        if !is_taken(partition) || current.revoking.contains_key(partition) {
-            assigned.entry(*partition).or_insert(target_epoch);
-        }
-    }
-    let progress = if assigned.len() < target.len() {
-        ReconciliationState::Unreleased
-    } else {
-        ReconciliationState::Stable
-    };
-    CurrentAssignment {
-        epoch: target_epoch,
-        previous_epoch,
-        progress,
-        assigned,
-        revoking: OwnedPartitions::new(),
     }
 }

@@ -23,9 +23,10 @@ use kafka::messages::{
 
 use super::state::{
     ClassicProtocolState, CurrentAssignment, GroupEpoch, Member, ModernGroupChange,
-    OwnedPartitions, ReconciliationState, ResolvedPattern, TargetEpoch,
+    OwnedPartitions, ResolvedPattern,
 };
 use super::{ModernGroup, share};
+use crate::assignment::{ReconciliationState, TargetEpoch};
 use crate::config::GroupType;
 use crate::records::{self, RecordError, decode_value, record, to_name, to_wire_string};
 use crate::request::Protocol;

@@ -12,12 +12,9 @@ use coordinator_state::ClusterMetadataView;
 use kafka::PartitionId;
 
 use super::share::StatePartitions;
+use crate::assignment::{INITIAL_EPOCH, MemberAssignment, TargetEpoch, set_or_remove};
 use crate::request::Protocol;
 use crate::{Name, Partitions, TopicNames, by_topic};
-
-/// The epoch of a group before its first assignment. It is 1 because member epoch 0 means that a
-/// member is joining.
-const INITIAL_EPOCH: i32 = 1;
 
 /// A change to a group's state, stored as one `__consumer_offsets` record. `None` is a
 /// tombstone.
@@ -39,13 +36,6 @@ pub(crate) struct GroupEpoch {
     pub(super) epoch: i32,
     /// A hash of the ids and partition counts of the subscribed topics.
     pub(super) metadata_hash: i64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct TargetEpoch {
-    /// The group epoch for which the target assignment was computed.
-    pub(super) epoch: i32,
-    pub(super) timestamp_ms: i64,
 }
 
 /// A member's identity and subscription.
@@ -73,28 +63,7 @@ pub(super) struct ClassicProtocolState {
 /// Partitions, each with the member epoch at which it was assigned (KIP-1251).
 pub(super) type OwnedPartitions = BTreeMap<PartitionId, i32>;
 
-/// A member's epoch and current assignment.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct CurrentAssignment {
-    pub(super) epoch: i32,
-    pub(super) previous_epoch: i32,
-    pub(super) progress: ReconciliationState,
-    pub(super) assigned: OwnedPartitions,
-    /// Partitions that the member was told to revoke and may still be reading.
-    pub(super) revoking: OwnedPartitions,
-}
-
-/// The reconciliation state of a member. The numeric values are stored in the log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum ReconciliationState {
-    /// The member owns the whole target assignment of its epoch.
-    #[default]
-    Stable = 0,
-    /// The member must revoke partitions before its epoch advances.
-    Unrevoked = 1,
-    /// The member waits for other members to revoke partitions.
-    Unreleased = 2,
-}
+pub(crate) type CurrentAssignment = MemberAssignment<PartitionId>;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ResolvedPattern {
@@ -150,13 +119,9 @@ impl CurrentAssignment {
         Self { epoch, previous_epoch, assigned, ..Self::default() }
     }
 
-    pub(super) fn partitions(&self) -> impl Iterator<Item = &PartitionId> {
-        self.assigned.keys().chain(self.revoking.keys())
-    }
-
     /// Whether the member has or is revoking partitions of a topic that no longer exists.
     pub(super) fn has_deleted_topic(&self, cluster: &dyn ClusterMetadataView) -> bool {
-        by_topic(self.partitions()).any(|(id, _)| cluster.topic_by_id(id).is_none())
+        by_topic(self.owned()).any(|(id, _)| cluster.topic_by_id(id).is_none())
     }
 }
 
@@ -178,9 +143,9 @@ impl ModernGroupData {
                 ModernGroupChange::Target(id, old)
             }
             ModernGroupChange::Current(id, new) => {
-                self.owned.add(new.iter().flat_map(|it| it.partitions()));
+                self.owned.add(new.iter().flat_map(|it| it.owned()));
                 let old = set_or_remove(&mut self.currents, &id, new);
-                self.owned.remove(old.iter().flat_map(|it| it.partitions()));
+                self.owned.remove(old.iter().flat_map(|it| it.owned()));
                 ModernGroupChange::Current(id, old)
             }
             ModernGroupChange::Pattern(pattern, new) => {
@@ -248,21 +213,13 @@ impl ModernGroupData {
     }
 
     pub(super) fn is_reconciled(&self, member_id: &str) -> bool {
-        let current = self.current_assignment(member_id);
-        current.progress == ReconciliationState::Stable && current.epoch == self.assignment_epoch()
+        self.current_assignment(member_id).is_reconciled(self.assignment_epoch())
     }
 
     /// Whether the target assignment is up to date and every member has reconciled to it.
     pub(super) fn is_stable(&self) -> bool {
         self.epoch() <= self.assignment_epoch()
             && self.members.keys().all(|id| self.is_reconciled(id))
-    }
-}
-
-fn set_or_remove<V>(map: &mut BTreeMap<Name, V>, key: &Name, value: Option<V>) -> Option<V> {
-    match value {
-        Some(value) => map.insert(key.clone(), value),
-        None => map.remove(key),
     }
 }
 

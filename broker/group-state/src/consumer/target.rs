@@ -1,11 +1,11 @@
 //! Bumps a group's epoch, and computes the target assignment for the new epoch.
 
 use coordinator_state::{ClusterMetadataView, Topic};
-use mutants::Mutant;
 use tracing::info;
 
 use super::ModernGroup;
-use super::state::{GroupEpoch, ModernGroupChange, TargetEpoch};
+use super::state::{GroupEpoch, ModernGroupChange};
+use crate::assignment::{TargetEpoch, metadata_hash};
 use crate::assignor::{Assignor, GroupSpec, MemberSpec};
 use crate::config::{Config, GroupType};
 use crate::context::Context;
@@ -34,17 +34,8 @@ impl ModernGroup {
         self.state.topics.keys().filter_map(|name| cluster.topic(name))
     }
 
-    /// Hashes the subscribed topics' metadata. The hash is stored, so that a new coordinator
-    /// detects changes that its predecessor missed. It differs from Kafka's hash, so a group that
-    /// Kafka wrote gets one extra epoch bump.
     pub(super) fn metadata_hash(&self, cluster: &dyn ClusterMetadataView) -> i64 {
-        const FNV_PRIME: i64 = 0x100_0000_01b3;
-        let bytes = self.subscribed_topics(cluster).flat_map(|topic| {
-            let partitions =
-                if mutants::active(Mutant::MissNewPartition) { 0 } else { topic.partitions };
-            topic.id.into_bytes().into_iter().chain(partitions.to_be_bytes())
-        });
-        bytes.fold(0, |hash, byte| (hash ^ i64::from(byte)).wrapping_mul(FNV_PRIME))
+        metadata_hash(self.subscribed_topics(cluster))
     }
 
     /// Bumps the epoch if a subscribed topic has changed, and computes a target assignment if one

@@ -13,7 +13,7 @@ impl ModernGroup {
     pub(crate) fn describe_share_group(&self, cluster: &dyn ClusterMetadataView) -> DescribedGroup {
         let members = self.state.members.iter().map(|(id, member)| {
             let current = self.state.current_assignment(id);
-            let topics = by_topic(current.partitions()).filter_map(|(topic_id, partitions)| {
+            let topics = by_topic(current.owned()).filter_map(|(topic_id, partitions)| {
                 let topic_name = to_wire_string(&cluster.topic_by_id(topic_id)?.name);
                 Some(TopicPartitions { topic_id, topic_name, partitions })
             });

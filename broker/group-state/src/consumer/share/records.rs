@@ -22,9 +22,8 @@ use kafka::messages::{
 };
 
 use super::partitions::{StatePartitions, TopicState};
-use crate::consumer::state::{
-    CurrentAssignment, GroupEpoch, Member, ModernGroupChange as Change, TargetEpoch,
-};
+use crate::assignment::TargetEpoch;
+use crate::consumer::state::{CurrentAssignment, GroupEpoch, Member, ModernGroupChange as Change};
 use crate::records::{RecordError, decode_key, decode_value, record, to_name, to_wire_string};
 use crate::{Name, Record, by_topic};
 
@@ -65,7 +64,7 @@ pub(crate) fn encode(group_id: &Name, change: &Change) -> Record {
                 member_epoch: it.epoch,
                 previous_member_epoch: it.previous_epoch,
                 state: it.progress as i8,
-                assigned_partitions: by_topic(it.partitions()).map(topic).collect(),
+                assigned_partitions: by_topic(it.owned()).map(topic).collect(),
             });
             record(&OffsetsKey::ShareCurrentMemberAssignment(key), value)
         }
