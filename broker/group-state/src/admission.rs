@@ -90,13 +90,17 @@ fn validate_consumer_heartbeat(
         .into_iter()
         .chain([&request.instance_id, &request.rack_id, &request.pattern].into_iter().flatten())
         .chain(topics.clone());
+    let requires_topics = match request.group_type {
+        GroupType::Consumer => false,
+        GroupType::Share => true,
+    };
     let problems = [
         (is_blank(&request.member_id) && epoch != STATIC_LEAVE_EPOCH, "the member id is empty"),
         (is_blank(&request.group_id), "the group id is empty"),
         (request.instance_id.as_ref().is_some_and(is_blank), "the instance id is empty"),
         (request.rack_id.as_ref().is_some_and(is_blank), "the rack id is empty"),
         (
-            joins && request.group_type == GroupType::Share && topics.clone().next().is_none(),
+            joins && requires_topics && topics.clone().next().is_none(),
             "a join requires a subscription",
         ),
         (epoch < STATIC_LEAVE_EPOCH, "the member epoch is less than -2"),

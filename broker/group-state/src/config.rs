@@ -5,7 +5,8 @@ use coordinator_state::BoundedSetting;
 
 use crate::assignor::Assignor;
 
-/// The type of a group whose partitions the coordinator assigns.
+/// The type of a group whose partitions the coordinator assigns. Code that depends on the type uses
+/// an exhaustive `match`, so that a new type cannot be mistaken for an existing one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupType {
     Consumer,
@@ -24,6 +25,22 @@ impl GroupType {
         match self {
             Self::Consumer => "consumer",
             Self::Share => "share",
+        }
+    }
+
+    /// Whether the group commits offsets to `__consumer_offsets`. Only such a group expires.
+    pub(crate) fn commits_offsets(self) -> bool {
+        match self {
+            Self::Consumer => true,
+            Self::Share => false,
+        }
+    }
+
+    /// Whether the share coordinator keeps state for the group's partitions.
+    pub(crate) fn uses_share_coordinator(self) -> bool {
+        match self {
+            Self::Consumer => false,
+            Self::Share => true,
         }
     }
 

@@ -30,11 +30,13 @@ impl Coordinator {
     /// convert to each other, but never to or from a share group.
     pub(crate) fn check_group_type(&self, request: &Request) -> Result<(), GroupError> {
         let (id, error) = match request {
-            Request::ConsumerHeartbeat(it) if it.group_type == GroupType::Share => {
-                let found = self.modern_group(&it.group_id, GroupType::Share);
-                return if self.has_group(&it.group_id) { found.map(drop) } else { Ok(()) };
-            }
-            Request::ConsumerHeartbeat(it) => (&it.group_id, GroupError::NotAConsumerGroup),
+            Request::ConsumerHeartbeat(it) => match it.group_type {
+                GroupType::Consumer => (&it.group_id, GroupError::NotAConsumerGroup),
+                GroupType::Share => {
+                    let found = self.modern_group(&it.group_id, GroupType::Share);
+                    return if self.has_group(&it.group_id) { found.map(drop) } else { Ok(()) };
+                }
+            },
             Request::CommitOffsets(it) if it.knows_member_epochs() => {
                 (&it.group_id, GroupError::NotAConsumerGroup)
             }
@@ -46,7 +48,10 @@ impl Coordinator {
                 None => return Ok(()),
             },
         };
-        if self.modern_group(id, GroupType::Share).is_ok() { Err(error) } else { Ok(()) }
+        match self.modern_groups.get(id).map(|it| it.group_type) {
+            None | Some(GroupType::Consumer) => Ok(()),
+            Some(GroupType::Share) => Err(error),
+        }
     }
 
     /// Serves a join, sync, heartbeat or leave request for an existing modern group. Returns any

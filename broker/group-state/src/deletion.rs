@@ -9,7 +9,6 @@ use coordinator_state::ClusterMetadataView;
 use tracing::info;
 use uuid::Uuid;
 
-use crate::config::GroupType;
 use crate::consumer::ModernGroup;
 use crate::context::InFlightWrite;
 use crate::coordinator::{Coordinator, DeletedGroup};
@@ -94,7 +93,7 @@ impl Coordinator {
         }
         let mut tombstones = Tombstones::default();
         // Share groups do not expire.
-        let consumer = self.modern_groups.values().filter(|it| it.group_type != GroupType::Share);
+        let consumer = self.modern_groups.values().filter(|it| it.group_type.commits_offsets());
         let group_ids: Vec<Name> =
             self.groups.keys().chain(consumer.map(|it| &it.id)).cloned().collect();
         for group_id in group_ids {

@@ -94,10 +94,11 @@ impl Coordinator {
     /// Starts a full session timeout for every member, and deletes the offsets of topics that were
     /// deleted before this coordinator was loaded.
     pub(crate) fn finish_loading(&mut self, event_context: &EventContext<'_>) {
-        if !has_share_groups(event_context) {
-            let is_share = |_: &Name, it: &mut ModernGroup| it.group_type == GroupType::Share;
-            self.disabled_groups = self.modern_groups.extract_if(.., is_share).collect();
-        }
+        let is_disabled = |_: &Name, it: &mut ModernGroup| match it.group_type {
+            GroupType::Consumer => false,
+            GroupType::Share => !has_share_groups(event_context),
+        };
+        self.disabled_groups = self.modern_groups.extract_if(.., is_disabled).collect();
         // Create an empty group for offsets whose group does not exist. This preserves the offsets
         // of a group that Kafka converted to a group type that Janus does not support.
         for group_id in self.offsets.group_ids() {

@@ -3,7 +3,6 @@
 use coordinator_state::{BatchKind, ClusterMetadataView, Marker};
 use mutants::Mutant;
 
-use crate::config::GroupType;
 use crate::consumer::RejectedPartitions;
 use crate::context::InFlightWrite;
 use crate::coordinator::Coordinator;
@@ -168,7 +167,8 @@ impl Coordinator {
 
     pub(crate) fn fetch_offsets(&mut self, fetch: FetchOffsets, token: ReplyToken) {
         if let Some((member_id, epoch)) = &fetch.member
-            && let Ok(group) = self.modern_group(&fetch.group_id, GroupType::Consumer)
+            && let Some(group) = self.modern_groups.get(&fetch.group_id)
+            && group.group_type.commits_offsets()
             && let Err(error) = group.validate_fetch(member_id, *epoch)
         {
             return self.context.reply(token, Reply::FetchOffsets(Err(error)));

@@ -21,16 +21,12 @@ impl ModernGroup {
 
     pub(crate) fn state_name(&self) -> &'static str {
         let state = &self.state;
-        if self.is_empty() {
-            "Empty"
-        } else if self.group_type == GroupType::Share {
-            "Stable"
-        } else if state.epoch() > state.assignment_epoch() {
-            "Assigning"
-        } else if state.is_stable() {
-            "Stable"
-        } else {
-            "Reconciling"
+        match self.group_type {
+            _ if self.is_empty() => "Empty",
+            GroupType::Share => "Stable",
+            GroupType::Consumer if state.epoch() > state.assignment_epoch() => "Assigning",
+            GroupType::Consumer if state.is_stable() => "Stable",
+            GroupType::Consumer => "Reconciling",
         }
     }
 

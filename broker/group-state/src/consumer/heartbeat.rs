@@ -73,10 +73,14 @@ impl ModernGroup {
         let own = cluster.group_config(&self.id, self.group_type.keys().heartbeat_interval);
         let interval_ms =
             config.of_type(self.group_type).heartbeat_interval_ms.clamped_override_or_default(own);
-        // A share group's first assignment is never ready for the first heartbeat.
-        let is_awaiting = self.group_type == GroupType::Share
-            && (self.state.epoch() > self.state.assignment_epoch()
-                || self.state.share_partitions().has_unfinished_calls());
+        let is_awaiting = match self.group_type {
+            GroupType::Consumer => false,
+            // A share group's first assignment is never ready for the first heartbeat.
+            GroupType::Share => {
+                self.state.epoch() > self.state.assignment_epoch()
+                    || self.state.share_partitions().has_unfinished_calls()
+            }
+        };
         if is_awaiting { interval_ms.min(AWAITING_ASSIGNMENT_INTERVAL_MS) } else { interval_ms }
     }
 

@@ -7,7 +7,7 @@ use super::ModernGroup;
 use super::state::{GroupEpoch, ModernGroupChange};
 use crate::assignment::{TargetEpoch, metadata_hash};
 use crate::assignor::{Assignor, GroupSpec, MemberSpec};
-use crate::config::{Config, GroupType};
+use crate::config::Config;
 use crate::context::Context;
 use crate::job::{JobInput, JobOutput, JobResult};
 use crate::{Name, Partitions};
@@ -85,7 +85,7 @@ impl ModernGroup {
             target: self.state.target_assignment(id),
         });
         let mut topics = Vec::from_iter(self.subscribed_topics(cluster));
-        if self.group_type == GroupType::Share {
+        if self.group_type.uses_share_coordinator() {
             let partitions = self.state.share_partitions();
             topics.iter_mut().for_each(|it| it.partitions = partitions.assignable_count(it));
         }

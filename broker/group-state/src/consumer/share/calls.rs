@@ -12,7 +12,6 @@ use mutants::Mutant;
 
 use super::partitions::StatePartitions;
 use crate::ReplyToken;
-use crate::config::GroupType;
 use crate::consumer::{ModernGroup, ModernGroupChange};
 use crate::context::Context;
 use crate::job::{JobId, StateCall, StateCallResult, StateChange, Task};
@@ -94,7 +93,7 @@ impl ModernGroup {
     /// Starts to initialize the subscribed partitions that have no state, and forgets deleted
     /// topics. The share coordinator removes their state by itself.
     pub(crate) fn follow_subscribed_topics(&mut self, cluster: &dyn ClusterMetadataView) {
-        if self.group_type != GroupType::Share {
+        if !self.group_type.uses_share_coordinator() {
             return;
         }
         let topics = Vec::from_iter(self.state.topics.keys().filter_map(|it| cluster.topic(it)));
@@ -116,7 +115,7 @@ impl ModernGroup {
         context: &mut Context,
         cluster: &dyn ClusterMetadataView,
     ) {
-        if self.group_type != GroupType::Share
+        if !self.group_type.uses_share_coordinator()
             || self.state_calls.running.is_some()
             || !self.is_replicated()
             || context.timers.is_armed(&Timer::StateCall { group_id: self.id.clone() })
