@@ -36,14 +36,17 @@
 //! | Classic groups | `group`, `membership`, `rebalance` |
 //! | Consumer groups | `consumer`, `consumer_requests`, `assignment`, `assignor`, `pattern`, `job` |
 //! | Share groups | the same, and `share_requests` |
+//! | Streams groups | [`streams`] |
 //! | Offsets | `offsets`, `offset_requests`, `deletion` |
 //! | The log | `records`, `load` |
 //!
 //! [`Config`] bounds the state. The broker checks authorization and feature levels, verifies
-//! transactions, and bounds the requests that wait in a shard. Streams groups are not supported.
+//! transactions, and bounds the requests that wait in a shard. The coordinator does not serve
+//! streams groups, and skips their records.
 
 pub mod reply;
 pub mod request;
+pub mod streams;
 pub mod wire;
 
 mod admission;
@@ -139,11 +142,12 @@ impl<P> TopicPartitions<P> {
 ///
 /// Clients and tools may compute it too, so it uses the absolute value of Java's `hashCode`.
 pub fn partition_for(group_id: &str, partitions: i32) -> i32 {
-    let hash = group_id
-        .encode_utf16()
-        .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
     // As in Kafka's `Utils.abs`, `i32::MIN` becomes zero.
-    hash.checked_abs().unwrap_or(0) % partitions
+    java_hash_code(group_id).checked_abs().unwrap_or(0) % partitions
+}
+
+fn java_hash_code(text: &str) -> i32 {
+    text.encode_utf16().fold(0, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
-//! The test binary for the classic and consumer group protocols.
+//! The test binary for all group protocols.
 
 mod consumer;
 mod scripts;
+mod streams;
 mod wire;

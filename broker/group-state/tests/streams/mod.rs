@@ -1,0 +1,6 @@
+//! Tests of the parts of streams groups, through their public interface.
+
+mod assignor;
+mod notation;
+mod records;
+mod topology;
