@@ -268,6 +268,28 @@ fn a_static_member_returns_to_its_tasks_without_a_rebalance() {
 }
 
 #[test]
+fn a_late_assignment_for_a_replaced_member_id_is_computed_again() {
+    let mut fixture = Fixture::new();
+    fixture.send(&as_static(join("a", "p", topology(STATEFUL)))).unwrap();
+    let mut jobs = Vec::new();
+    for request in [
+        join("b", "q", topology(STATEFUL)),
+        as_static(heartbeat("a", STATIC_LEAVE_EPOCH)),
+        as_static(join("c", "p", topology(STATEFUL))),
+    ] {
+        let postpone = |epoch, spec| {
+            jobs.push((epoch, spec));
+            None
+        };
+        fixture.group.heartbeat(&request, &context(&fixture.cluster, 0), postpone).unwrap();
+    }
+    let (epoch, spec) = &jobs[0];
+    fixture.group.set_target(*epoch, spec.assign(), 0);
+    assert_eq!(fixture.group.state().state_name(), "Assigning");
+    assert_eq!(fixture.poll("c").assignment, Some(tasks("0_0 s0_1")));
+}
+
+#[test]
 fn reported_offsets_reach_the_assignor_unless_they_are_useless() {
     let offsets = |id: &str, count| Vec::from_iter((-1..count).map(|it| (TaskId::new(id, it), 7)));
     let reported = [offsets("0", 20_000), offsets("stateless", 2), offsets("unknown", 2)].concat();
