@@ -21,16 +21,12 @@ impl ModernGroup {
 
     pub(crate) fn state_name(&self) -> &'static str {
         let state = &self.state;
-        if self.is_empty() {
-            "Empty"
-        } else if self.group_type == GroupType::Share {
-            "Stable"
-        } else if state.epoch() > state.assignment_epoch() {
-            "Assigning"
-        } else if state.is_stable() {
-            "Stable"
-        } else {
-            "Reconciling"
+        match self.group_type {
+            _ if self.is_empty() => "Empty",
+            GroupType::Share => "Stable",
+            GroupType::Consumer if state.epoch() > state.assignment_epoch() => "Assigning",
+            GroupType::Consumer if state.is_stable() => "Stable",
+            GroupType::Consumer => "Reconciling",
         }
     }
 
@@ -57,7 +53,7 @@ impl ModernGroup {
                 subscribed_topic_regex: Some(
                     member.pattern.as_ref().map(to_wire_string).unwrap_or_default(),
                 ),
-                assignment: assignment(&current.partitions().copied().collect(), cluster),
+                assignment: assignment(&current.owned().copied().collect(), cluster),
                 target_assignment: assignment(&self.state.target_assignment(id), cluster),
                 member_type: if member.classic.is_some() {
                     CLASSIC_MEMBER
