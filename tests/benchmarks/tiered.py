@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from delay import DelayingProxy
+from fetching import read_seconds
 from load import Figures, Load, Topics, client, machine, megabytes, reset_peak_memory
 from servers import empty_directory
 
@@ -242,9 +243,11 @@ class Benchmark:
                 for cluster in (near, far):
                     cluster.janus("restart broker 1")
                 self.figures.record("rate", "curl", download_rate(f"near/tiers/{tier['id'].replace('-', '')}/records/"))
-                self.figures.record("rate", "one", total / self.load("read", one, records))
-                self.figures.record("rate", "wide", total / self.load("read", wide, records))
-                far.janus("restart broker 1")
+                self.figures.record("rate", "one", total / read_seconds(one, records))
+                self.figures.record("rate", "wide", total / read_seconds(wide, records))
+                for cluster in (near, far):
+                    cluster.janus("restart broker 1")
+                self.figures.record("rate", "java", total / self.load("read", one, records))
                 idle = megabytes(far.process(1), "VmRSS")
                 reset_peak_memory(far.process(1))
                 self.load("crowd", wide, records, READERS)
