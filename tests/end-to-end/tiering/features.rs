@@ -1,10 +1,13 @@
 //! Tiered topics under the operations of a cluster.
 
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 
-use tests::{BackgroundProcess, Cluster, Mode, eventually, with_cluster, with_cluster_in};
+use tests::{BackgroundProcess, Cluster, Mode, eventually, janus, with_cluster, with_cluster_in};
 
-use super::{TIERED, local_bytes, read, settings, status, wait_until_tiered, write};
+use super::{
+    TIERED, bucket, local_bytes, read, settings, shorten, status, wait_until_tiered, write,
+};
 
 #[test]
 #[ignore = "make soak"]
@@ -31,9 +34,109 @@ fn soak_a_new_replica_copies_only_the_local_log_and_leads_after_a_mode_switch() 
     });
 }
 
+fn restart_with(cluster: &Cluster, broker: i64, setting: &str) -> PathBuf {
+    let path = cluster.data_dir().join(format!("broker-{broker}/server.properties"));
+    let (text, key) = (fs::read_to_string(&path).unwrap(), setting.split_inclusive('=').next());
+    let others = text.lines().filter(|it| it.split_inclusive('=').next() != key);
+    fs::write(&path, Vec::from_iter(others.chain([setting])).join("\n")).unwrap();
+    cluster.janus_json(&format!("restart broker {broker}"));
+    path
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_consumer_reads_the_tier_from_the_leader_and_the_rest_from_its_rack() {
+    let selector =
+        "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector";
+    with_cluster(&settings(&["--tiered", selector]), |cluster| {
+        cluster.create_topic("orders", 1, &TIERED);
+        let leader = cluster.wait_for_leader("orders", 0);
+        let follower = leader % 3 + 1;
+        restart_with(cluster, follower, "broker.rack=east");
+        write(cluster, "orders", 1, 6);
+        wait_until_tiered(cluster, "orders");
+        cluster.wait_until_in_sync();
+        let words = "-C -t orders -o beginning -e -X auto.offset.reset=error -X client.rack=east \
+            -d fetch,topic -f %o/%s\\n";
+        let near = cluster.kcat(words).run().assert_success();
+        assert!(shorten(&near.stdout) == read(cluster, "orders"), "the rack has other records");
+        assert!(near.stderr.contains(&format!("migrating from broker {leader} to {follower}")));
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_stray_replaces_the_log_only_if_it_continues_the_tier() {
+    with_cluster(&settings(&["--tiered"]), |cluster| {
+        ["stray", "unclean"].into_iter().for_each(|it| cluster.allow_logged_error(it));
+        let configs = TIERED
+            .into_iter()
+            .chain(["min.insync.replicas=1", "unclean.leader.election.enable=true"]);
+        let configs: String = configs.map(|it| format!(" --config {it}")).collect();
+        cluster.janus_json(&format!(
+            "topics create orders --partitions 1 --replication-factor 2{configs}"
+        ));
+        cluster.janus_json("topics move orders --to 2,3");
+        let append = |line: &str| cluster.janus("produce orders").input(line).run_successfully();
+        let newest_stray = || {
+            eventually("broker 2 has a stray", || {
+                let names = fs::read_dir(cluster.log_dir(2)).unwrap().flatten();
+                names
+                    .filter_map(|it| it.file_name().into_string().ok())
+                    .find(|it| it.ends_with("-stray"))
+            })
+        };
+        write(cluster, "orders", 1, 4);
+        wait_until_tiered(cluster, "orders");
+        cluster.janus_json("config set topic orders remote.log.copy.disable=true");
+        cluster.janus_json("stop broker 3");
+        append("committed once\n");
+        let records = read(cluster, "orders");
+        cluster.kill("broker 2");
+        cluster.janus_json("start broker 3");
+        append("committed instead\n");
+        cluster.janus_json("start broker 2");
+
+        cluster.janus_json(&format!("strays restore {} --replace --yes", newest_stray()));
+        assert!(read(cluster, "orders") == records, "the stray's records did not return");
+        cluster.janus_json("config set topic orders remote.log.copy.disable=false local.retention.bytes=1000000000");
+        write(cluster, "orders", 2, 4);
+        let tiered =
+            status(cluster, "orders")["tiers"][0]["local_end_offset"].as_i64().unwrap() / 4 * 3;
+        eventually("the tier has passed the stray", || {
+            (status(cluster, "orders")["tiers"][0]["end_offset"].as_i64()? > tiered).then_some(())
+        });
+        let replace = cluster.janus(&format!("strays restore {} --replace --yes", newest_stray()));
+        let error = replace.run().expect_failure(1);
+        assert!(error.contains("do not continue the partition's tier"), "{error}");
+        assert!(read(cluster, "orders").starts_with(&records));
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_the_commands_report_a_second_bucket_and_a_tier_without_a_manifest() {
+    with_cluster(&settings(&["--tiered"]), |cluster| {
+        let orphan = bucket(cluster).join(format!("tiers/{:032x}/records", 1));
+        fs::create_dir_all(&orphan).unwrap();
+        fs::write(orphan.join(format!("{:020}-{:08x}", 1, 1)), "records").unwrap();
+        cluster.janus("tier status --bucket").run().expect_failure(1);
+
+        cluster.allow_logged_error("bucket_not_owned");
+        let other = cluster.scratch_dir().join("other");
+        fs::create_dir(&other).unwrap();
+        let file =
+            restart_with(cluster, 3, &format!("janus.remote.url=file://{}", other.display()));
+        let error = cluster.janus("tier status").run().expect_failure(1);
+        assert!(error.contains("give all brokers the same janus.remote.url"), "{error}");
+        let writable = janus("deploy directories").argument(file).run_successfully();
+        assert!(writable.lines().any(|it| other == Path::new(it)), "{writable}");
+    });
+}
+
 fn source_file(source: &Cluster) -> PathBuf {
     let file = source.scratch_dir().join("source.properties");
-    std::fs::write(&file, format!("bootstrap.servers={}", source.bootstrap)).unwrap();
+    fs::write(&file, format!("bootstrap.servers={}", source.bootstrap)).unwrap();
     file
 }
 

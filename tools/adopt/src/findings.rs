@@ -434,6 +434,15 @@ mod tests {
     }
 
     #[test]
+    fn a_tier_blocks_the_rollback() {
+        let id = metadata::Uuid::from_u128(1);
+        let tier = metadata::Tier::unverified((id, 0), id);
+        let mut findings = Findings::default();
+        findings.check_ensemble_for_kafka(&handover(&[tier.into()]));
+        assert_eq!(findings.blockers, ["the cluster still has a tier; see `janus tier status`"]);
+    }
+
+    #[test]
     fn each_rollback_blocker_is_reported() {
         let recovering = partition("orders", 0, &[1, 2]).without_leader_isr_and_elr();
         let group =
