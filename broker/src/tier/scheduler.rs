@@ -18,8 +18,6 @@ use crate::replica::Partition;
 
 /// How many jobs of one kind work at a time. The others wait in the order of their arrival.
 const JOBS_AT_ONCE: usize = 64;
-/// Fewer updates than this start early in the task interval.
-const STARTS_MIN: usize = 32;
 /// After the loss of a broker, no update starts for this share of the task interval.
 const FAILOVER_PAUSE_DIVISOR: u32 = 10;
 const SETTLE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -30,17 +28,19 @@ const SETTLE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// are spread over the interval, and give way to a failover.
 pub(super) async fn maintain_tiers(services: Arc<Services>, jobs: Arc<Jobs>) {
     let (mut running, slots) = (JoinSet::new(), Arc::new(Semaphore::new(JOBS_AT_ONCE)));
-    let (interval, mut began) = (services.task_interval, Instant::now());
+    let interval = services.task_interval;
+    // Brokers that start together should not upload together.
+    let mut next = Instant::now() + interval.mul_f64(rand::random());
     loop {
-        sleep_until(began + interval).await;
+        sleep_until(next).await;
         while running.try_join_next().is_some() {}
         services.store().into_iter().for_each(|it| it.forget_idle());
         let scanning = (services.clone(), jobs.clone());
         let due = blocking::run(move || find_due_updates(&scanning.0, &scanning.1)).await;
         let due = due.unwrap_or_default();
-        let spacing = interval / u32::try_from(due.len().max(STARTS_MIN)).unwrap_or(u32::MAX);
+        let spacing = interval / u32::try_from(due.len().max(1)).unwrap_or(u32::MAX);
         let mut active_brokers = Some(services.count_active_brokers());
-        began = Instant::now();
+        let mut began = Instant::now();
         for (index, partition) in (0..).zip(due) {
             sleep_until(began + spacing * index).await;
             if active_brokers.take_if(|it| services.count_active_brokers() < *it).is_some() {
@@ -48,9 +48,11 @@ pub(super) async fn maintain_tiers(services: Arc<Services>, jobs: Arc<Jobs>) {
                 sleep_until(began + spacing * index).await;
             }
             if let Some(job) = jobs.begin(partition.key()) {
-                running.spawn(update(services.clone(), slots.clone(), partition, job));
+                let update = update(services.clone(), slots.clone(), partition, job);
+                running.spawn_on(update, &blocking::bulk_runtime());
             }
         }
+        next = began + interval;
     }
 }
 
