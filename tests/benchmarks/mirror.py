@@ -16,11 +16,11 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from load import CORES, Figures, Load, Topics, client, machine, megabytes, reset_peak_memory
 from servers import cluster, daemon, empty_directory, is_listening, send_signal
 
 from harness.local import LocalCluster
 from harness.programs import binary, location, write_properties
+from load import CORES, Figures, Load, Topics, client, machine, megabytes, reset_peak_memory
 
 SOURCE = "localhost:7001"
 PARTITIONS = 12

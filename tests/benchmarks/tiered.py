@@ -17,14 +17,14 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
-from delay import DelayingProxy
-from fetching import read_seconds
-from load import Figures, Load, Topics, client, machine, megabytes, reset_peak_memory
 from servers import empty_directory
 
+from delay import DelayingProxy
+from fetching import read_seconds
 from harness.local import LocalCluster
 from harness.programs import run
 from harness.waiting import wait_until
+from load import Figures, Load, Topics, client, machine, megabytes, reset_peak_memory
 
 RECORD_BYTES = 1024
 WIDE_PARTITIONS = 200
