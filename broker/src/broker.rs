@@ -17,6 +17,7 @@ use crate::memory::MemoryLimiter;
 use crate::metrics::Metrics;
 use crate::network::NetworkConfigManager;
 use crate::producer_ids::ProducerIds;
+use crate::pushed_metrics::PushedMetrics;
 use crate::replica::{FetchSessions, FollowerFetchTimes, ReplicaManager};
 use crate::self_fencing::SelfFencing;
 use crate::share::ShareDelivery;
@@ -95,6 +96,7 @@ pub struct Broker {
     pub tiers: TieredStorage,
     pub producer_ids: Arc<ProducerIds>,
     pub metrics: Arc<Metrics>,
+    pub pushed_metrics: PushedMetrics,
     pub condition_monitor: ConditionMonitor,
     /// The memory limits for client requests and responses.
     pub memory: MemoryLimiter,

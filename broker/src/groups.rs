@@ -8,66 +8,49 @@ use config::{Settings, setting};
 use coordinator_state::Marker;
 use futures::FutureExt;
 use group_state::{
-    Assignor, Config, Coordinator, GroupError, GroupTypeConfig, Name, Reply, Request, Task,
-    TaskResult, partition_for,
+    Assignor, BoundedSetting, Config, Coordinator, GroupError, GroupType, GroupTypeConfig, Name,
+    Reply, Request, Task, TaskResult, partition_for,
 };
 use kafka::ErrorCode;
 use metadata::OFFSETS_TOPIC;
-use metadata::features::GROUP_VERSION;
-use tokio::sync::{Semaphore, mpsc};
+use metadata::features::{GROUP_VERSION, STREAMS_VERSION};
+use tokio::sync::mpsc;
 
+use crate::blocking::BackgroundPool;
 use crate::control::ImagePublisher;
 use crate::coordinator::{Runtime, bounded_setting};
 use crate::internal_topics::coordinator_partition;
 use crate::replica::{LeadershipChange, Partition};
 use crate::self_fencing::SelfFencing;
 use crate::share::StateClient;
+use crate::topic_creations::TopicCreations;
 
 /// The groups whose partitions of `__consumer_offsets` this broker leads.
 pub struct GroupCoordinator {
     images: ImagePublisher,
     self_fencing: SelfFencing,
     runtime: Runtime<Coordinator>,
-    /// Whether `group.coordinator.rebalance.protocols` includes `consumer`.
-    offers_consumer_protocol: bool,
+    /// `group.coordinator.rebalance.protocols`.
+    protocols: Vec<String>,
+    pub topic_creations: TopicCreations,
     pub config: Config,
+    /// Runs assignors and regular expressions.
     pub background: BackgroundPool,
 }
 
-/// Why a broker rejects the consumer protocol.
+/// Why a broker rejects a group protocol.
 #[derive(Debug, thiserror::Error)]
-pub enum ConsumerProtocolDisabled {
+pub enum ProtocolDisabled {
     #[error(
-        "the consumer group protocol requires {GROUP_VERSION} 1: run `janus features finalize`, or set group.protocol=classic"
+        "the {} group protocol requires {feature} 1: run `janus features finalize`, or set group.protocol=classic",
+        .protocol.name()
     )]
-    FeatureLevel,
+    FeatureLevel { protocol: GroupType, feature: &'static str },
     #[error(
-        "the consumer group protocol is not in the broker's group.coordinator.rebalance.protocols: set group.protocol=classic"
+        "the {} group protocol is not in the broker's group.coordinator.rebalance.protocols: set group.protocol=classic",
+        .0.name()
     )]
-    Configuration,
-}
-
-/// Runs assignors and regular expressions on at most `group.coordinator.background.threads`
-/// threads.
-#[derive(Clone)]
-pub struct BackgroundPool(Arc<Semaphore>);
-
-impl BackgroundPool {
-    pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        let permit = self.0.acquire_owned().await;
-        // Move the semaphore permit into the closure, because the blocking job keeps running even
-        // if this future is dropped.
-        let finished = crate::blocking::run(move || {
-            let _permit = permit;
-            work()
-        });
-        match finished.await {
-            Ok(result) => result,
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The tokio runtime is shutting down and has cancelled the job, so wait to be dropped.
-            Err(_) => std::future::pending().await,
-        }
-    }
+    Configuration(GroupType),
 }
 
 impl GroupCoordinator {
@@ -81,7 +64,7 @@ impl GroupCoordinator {
         share_state: Arc<StateClient>,
     ) -> Self {
         let threads = settings.get(setting!("group.coordinator.background.threads")) as usize;
-        let background = BackgroundPool(Arc::new(Semaphore::new(threads)));
+        let background = BackgroundPool::new(threads);
         let for_jobs = background.clone();
         let calls = Arc::new(move |task| match task {
             Task::Compute(job) => for_jobs.clone().run(|| TaskResult::Computed(job.run())).boxed(),
@@ -91,9 +74,12 @@ impl GroupCoordinator {
         });
         let config = config_of(settings);
         Self {
-            offers_consumer_protocol: settings
+            protocols: (settings
                 .get(setting!("group.coordinator.rebalance.protocols"))
-                .contains(&"consumer"),
+                .into_iter())
+            .map(String::from)
+            .collect(),
+            topic_creations: TopicCreations::default(),
             config: config.clone(),
             runtime: Runtime::new(config, images.clone(), unreadable, calls),
             images,
@@ -102,11 +88,23 @@ impl GroupCoordinator {
         }
     }
 
-    pub fn check_consumer_protocol(&self) -> Result<(), ConsumerProtocolDisabled> {
-        if self.images.load().feature_level(GROUP_VERSION) < 1 {
-            Err(ConsumerProtocolDisabled::FeatureLevel)
-        } else if !self.offers_consumer_protocol {
-            Err(ConsumerProtocolDisabled::Configuration)
+    pub fn check_consumer_protocol(&self) -> Result<(), ProtocolDisabled> {
+        self.check_protocol(GroupType::Consumer, GROUP_VERSION)
+    }
+
+    pub fn check_streams_protocol(&self) -> Result<(), ProtocolDisabled> {
+        self.check_protocol(GroupType::Streams, STREAMS_VERSION)
+    }
+
+    fn check_protocol(
+        &self,
+        protocol: GroupType,
+        feature: &'static str,
+    ) -> Result<(), ProtocolDisabled> {
+        if self.images.load().feature_level(feature) < 1 {
+            Err(ProtocolDisabled::FeatureLevel { protocol, feature })
+        } else if !self.protocols.iter().any(|it| it == protocol.name()) {
+            Err(ProtocolDisabled::Configuration(protocol))
         } else {
             Ok(())
         }
@@ -197,6 +195,17 @@ fn config_of(settings: &Settings) -> Config {
         offsets_commit_timeout_ms: i64::from(settings.get(setting!("offsets.commit.timeout.ms"))),
         consumer: consumer_config_of(settings),
         share: share_config_of(settings),
+        streams: streams_config_of(settings),
+        streams_standby_replicas: BoundedSetting {
+            default: settings.get(setting!("group.streams.num.standby.replicas")),
+            min: 0,
+            max: settings.get(setting!("group.streams.max.standby.replicas")),
+        },
+        streams_initial_delay_ms: BoundedSetting {
+            default: settings.get(setting!("group.streams.initial.rebalance.delay.ms")),
+            min: 0,
+            max: i32::MAX,
+        },
         ..Config::kafka_defaults()
     }
 }
@@ -260,5 +269,28 @@ fn share_config_of(settings: &Settings) -> GroupTypeConfig {
         ]),
         max_size: settings.get(setting!("group.share.max.size")) as usize,
         ..Config::kafka_defaults().share
+    }
+}
+
+fn streams_config_of(settings: &Settings) -> GroupTypeConfig {
+    let bounded = |keys| bounded_setting(settings, keys);
+    GroupTypeConfig {
+        session_timeout_ms: bounded([
+            setting!("group.streams.session.timeout.ms"),
+            setting!("group.streams.min.session.timeout.ms"),
+            setting!("group.streams.max.session.timeout.ms"),
+        ]),
+        heartbeat_interval_ms: bounded([
+            setting!("group.streams.heartbeat.interval.ms"),
+            setting!("group.streams.min.heartbeat.interval.ms"),
+            setting!("group.streams.max.heartbeat.interval.ms"),
+        ]),
+        assignment_interval_ms: bounded([
+            setting!("group.streams.assignment.interval.ms").allow_static(),
+            setting!("group.streams.min.assignment.interval.ms"),
+            setting!("group.streams.max.assignment.interval.ms"),
+        ]),
+        max_size: settings.get(setting!("group.streams.max.size")) as usize,
+        ..Config::kafka_defaults().streams
     }
 }

@@ -277,6 +277,9 @@ impl NetworkConfigManager {
                 reloader.unwatch(name);
             }
         }
+        for name in self.config().listeners.keys().chain(next.listeners.keys()) {
+            reloader.watch_keytab(name, next.listeners.get(name).map(|it| &it.security));
+        }
         for (name, config) in &next.listeners {
             if let Some(acceptor) = &config.security.tls {
                 reloader.watch(

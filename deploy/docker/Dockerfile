@@ -21,7 +21,8 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
 FROM debian:12-slim
 # Many health checks use nc.
 RUN apt-get update \
- && apt-get install -y --no-install-recommends ca-certificates librocksdb7.8 libssl3 netcat-openbsd zlib1g \
+ && apt-get install -y --no-install-recommends ca-certificates libgssapi-krb5-2 librocksdb7.8 libssl3 \
+        netcat-openbsd zlib1g \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/log/apt /var/log/dpkg.log \
  && useradd --system --user-group --uid 999 --home-dir /var/lib/janus --shell /usr/sbin/nologin janus \
  # Data directories of the Janus, Apache, Bitnami and Confluent images, for any container user.

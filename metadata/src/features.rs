@@ -30,6 +30,8 @@ pub const GROUP_VERSION: &str = "group.version";
 /// Kafka's share group feature. Level 1 enables share groups (KIP-932), and level 2 their dead
 /// letters (KIP-1191).
 pub const SHARE_VERSION: &str = "share.version";
+/// Kafka's streams group feature. Level 1 enables streams groups (KIP-1071).
+pub const STREAMS_VERSION: &str = "streams.version";
 /// Which hash the metadata's [`crate::Fingerprint`] uses for partitions. Level 1 is the fast one.
 pub const FINGERPRINT_VERSION: &str = "janus.fingerprint.version";
 
@@ -54,7 +56,7 @@ pub const REPLICA_STATES: Level = 4;
 /// ACLs, and share groups.
 pub const RELEASE_0_4: Level = 5;
 /// The `janus.version` of every format that release 0.5.0 adds: former mirrors, fast fingerprints,
-/// and tiered storage.
+/// tiered storage, and streams groups.
 pub const RELEASE_0_5: Level = 6;
 /// The highest `janus.version` that this build supports.
 pub const LATEST: Level = RELEASE_0_5;
@@ -73,10 +75,11 @@ pub const TABLE: FeatureTable = FeatureTable(&[
     LevelRequirement { feature: SHARE_VERSION, level: 2, requires: RELEASE_0_4 },
     LevelRequirement { feature: JANUS_VERSION, level: RELEASE_0_5, requires: RELEASE_0_5 },
     LevelRequirement { feature: FINGERPRINT_VERSION, level: 1, requires: RELEASE_0_5 },
+    LevelRequirement { feature: STREAMS_VERSION, level: 1, requires: RELEASE_0_5 },
 ]);
 
 /// The Kafka features whose levels follow from `janus.version`. They are not stored in the metadata.
-pub const FIXED: [FixedFeature; 4] = [
+pub const FIXED: [FixedFeature; 3] = [
     FixedFeature {
         feature: METADATA_VERSION,
         // Kafka's level 33 promises address ranges in ACLs.
@@ -92,11 +95,6 @@ pub const FIXED: [FixedFeature; 4] = [
         feature: "kraft.version",
         levels: &[(INITIAL, 0)],
         reason: "voters are changed with `janus quorum`",
-    },
-    FixedFeature {
-        feature: "streams.version",
-        levels: &[(INITIAL, 0)],
-        reason: "Janus has no streams groups",
     },
 ];
 

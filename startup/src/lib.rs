@@ -5,6 +5,7 @@ mod check;
 mod connection_limits;
 mod expiry;
 mod jwks;
+mod kerberos;
 mod listener;
 mod pending_restart;
 mod reload;
@@ -40,6 +41,12 @@ pub struct ServerArguments {
 impl ServerArguments {
     /// Loads the configuration and starts logging. On failure, prints the error and returns the exit code.
     pub fn load_config_and_init_process(&self, role: Role) -> Result<ServerConfig, ExitCode> {
+        if role == Role::Broker {
+            kerberos::pass_on_java_config().map_err(|error| {
+                eprintln!("cannot apply java.security.krb5.conf: {error}; set KRB5_CONFIG instead");
+                ExitCode::FAILURE
+            })?;
+        }
         let server =
             ServerConfig::load_to_run(role, &self.file, &self.overrides, config::environment());
         let server = server.map_err(|errors| {

@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use authentication::kerberos::Validator;
 use authentication::server::Verifier;
 use authentication::{MappingRules, Mechanism, Properties, jaas, oauth};
 use config::{ConfigError, Listener, SecurityProtocol, Settings, setting};
+use gssapi::Keytab;
 use tls::Acceptor;
 
 use crate::jwks::{self, KeyRefreshHandle};
+use crate::kerberos;
 use crate::scope::ListenerSettings;
 
 #[derive(Clone, Default)]
@@ -27,6 +30,7 @@ pub struct EnabledMechanism {
     /// The longest SASL session before a client must reauthenticate (`connections.max.reauth.ms`).
     pub session_ms_max: Option<u64>,
     pub key_refresh: Option<KeyRefreshHandle>,
+    pub(crate) keytab: Option<Arc<Keytab>>,
 }
 
 impl ListenerSecurity {
@@ -109,8 +113,9 @@ impl EnabledMechanism {
         section: &[jaas::LoginModuleEntry],
         known: &[Arc<Self>],
     ) -> Result<Arc<Self>, ConfigError> {
-        // Reuse a SASL mechanism that is already loaded, because none of its settings is dynamic.
-        if let Some(same) = known.iter().find(|it| it.mechanism == mechanism) {
+        // Reuse a SASL mechanism that is already loaded. Only Kerberos has a dynamic setting, its rules.
+        let same = known.iter().find(|it| it.mechanism == mechanism);
+        if let Some(same) = same.filter(|_| mechanism != Mechanism::Gssapi) {
             return Ok(same.clone());
         }
         scope.reject_custom_classes("sasl.")?;
@@ -122,8 +127,19 @@ impl EnabledMechanism {
             let reason = format!("option {name} is a variable of an unknown provider");
             return Err(scope.error("sasl.jaas.config", reason, "add it to config.providers"));
         }
-        let verifier = Verifier::new(mechanism, &scope.properties, &options)
+        let mut verifier = Verifier::new(mechanism, &scope.properties, &options)
             .map_err(|it| scope.sasl_error(it))?;
+        let mut keytab = same.and_then(|it| it.keytab.clone());
+        if let Verifier::Kerberos(validator) = &mut verifier {
+            if keytab.is_none() {
+                keytab = kerberos::open_keytab(scope, &options)?;
+            }
+            *validator = Arc::new(Validator {
+                acceptor: keytab.clone().map(|it| it as _),
+                rules: validator.rules.clone(),
+                default_realm: keytab.as_ref().map(|it| it.default_realm()).unwrap_or_default(),
+            });
+        }
         if mechanism == Mechanism::OAuthBearer
             && let Some(warning) = jwks::check_settings(scope)?
         {
@@ -141,6 +157,6 @@ impl EnabledMechanism {
         };
         let session_ms_max =
             Some(scope.non_negative_setting("connections.max.reauth.ms")).filter(|ms| *ms > 0);
-        Ok(Arc::new(Self { mechanism, verifier, session_ms_max, key_refresh }))
+        Ok(Arc::new(Self { mechanism, verifier, session_ms_max, key_refresh, keytab }))
     }
 }

@@ -1,4 +1,4 @@
-//! Reloads key stores, trust stores and the cluster secret when their files change, and reports on them.
+//! Reloads key stores, trust stores, keytabs and the cluster secret when their files change, and reports on them.
 //!
 //! The files are polled and compared by content, which also works for swapped symbolic links and network
 //! file systems. The same thread looks for changes that need a restart.
@@ -15,11 +15,13 @@ use std::time::Duration;
 
 use conditions::{ConditionList, kinds};
 use grpc::auth::Secret;
+use gssapi::Keytab;
 use telemetry::{Kind, MetricsPage};
 use tls::{CertificateStores, HandshakeCheck};
 use util::{atomic_file, clock, locks};
 
 use crate::expiry::ExpiringCertificates;
+use crate::listener::ListenerSecurity;
 use crate::pending_restart::StartupFiles;
 
 /// How often a server that does not reload credentials looks for a pending restart.
@@ -50,6 +52,7 @@ struct WatchedCredential {
 enum Credential {
     Stores(CertificateStores, Option<HandshakeCheck>),
     Secret(Secret, PathBuf),
+    Keytab(Arc<Keytab>),
 }
 
 impl Default for CredentialReloader {
@@ -84,6 +87,15 @@ impl CredentialReloader {
 
     pub fn unwatch(&self, name: &str) {
         self.0.lock_entries().remove(name);
+    }
+
+    /// Watches the keytab of a listener, or stops if it no longer has one.
+    pub fn watch_keytab(&self, listener: &str, security: Option<&ListenerSecurity>) {
+        let name = format!("{listener}-keytab");
+        match security.iter().flat_map(|it| &it.mechanisms).find_map(|it| it.keytab.clone()) {
+            Some(keytab) => self.register_and_start_polling(&name, Credential::Keytab(keytab)),
+            None => self.unwatch(&name),
+        }
     }
 
     pub(crate) fn watch_secret(&self, secret: &Secret, path: PathBuf) {
@@ -243,6 +255,7 @@ impl Credential {
             Self::Stores(stores, None) => stores.reload()?,
             Self::Stores(stores, Some(trial)) => stores.reload_if_handshake_works(*trial)?,
             Self::Secret(secret, path) => secret.reload(path)?,
+            Self::Keytab(keytab) => keytab.reload()?,
         })
     }
 }

@@ -9,7 +9,7 @@ use tls::{Acceptor, Connector, Properties};
 use crate::stand_ins;
 
 /// The classes in `org.apache.kafka.common.security` whose behavior Janus implements.
-const BUILT_IN_CLASSES: [&str; 15] = [
+const BUILT_IN_CLASSES: [&str; 18] = [
     "BrokerJwtValidator",
     "ClientCredentialsJwtRetriever",
     "DefaultJwtRetriever",
@@ -18,12 +18,15 @@ const BUILT_IN_CLASSES: [&str; 15] = [
     "DefaultLogin",
     "DefaultSslEngineFactory",
     "FileJwtRetriever",
+    "KerberosClientCallbackHandler",
+    "KerberosLogin",
     "OAuthBearerLoginCallbackHandler",
     "OAuthBearerUnsecuredLoginCallbackHandler",
     "OAuthBearerUnsecuredValidatorCallbackHandler",
     "OAuthBearerValidatorCallbackHandler",
     "PlainServerCallbackHandler",
     "SaslClientCallbackHandler",
+    "SaslServerCallbackHandler",
     "ScramServerCallbackHandler",
 ];
 
@@ -91,7 +94,8 @@ impl<'a> ListenerSettings<'a> {
             .split(',')
             .map(str::parse::<Mechanism>)
             .collect();
-        parsed.map_err(|error| self.error(key, error, UnsupportedMechanism::SUGGESTION))
+        parsed
+            .map_err(|error| self.error(key, error, UnsupportedMechanism::SUGGESTION_FOR_LISTENERS))
     }
 
     /// The JAAS options of a SASL mechanism's login module. Kafka ignores a `sasl.jaas.config` that

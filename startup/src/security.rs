@@ -215,21 +215,22 @@ impl ServerCredentials {
             );
             self.inter_broker_tls = Some(connector);
         }
-        let secret_suffices =
-            self.secret.is_some() && !settings.is_set(setting!(INTER_BROKER_MECHANISM));
-        if !listener.security_protocol.has_sasl() || secret_suffices {
+        if !listener.security_protocol.has_sasl() {
             return Ok(());
         }
-        let mechanism = settings
-            .get(setting!(INTER_BROKER_MECHANISM))
-            .parse::<Mechanism>()
-            .map_err(|error| {
-                let suggestion = format!(
-                    "{}, or leave it unset and set {SECRET_FILE}",
-                    UnsupportedMechanism::SUGGESTION
-                );
-                scope.error(INTER_BROKER_MECHANISM, error, suggestion)
-            })?;
+        let invalid = |reason: String| {
+            let others = UnsupportedMechanism::SUGGESTION;
+            let suggestion = format!("{others}, or leave it unset and set {SECRET_FILE}");
+            scope.error(INTER_BROKER_MECHANISM, reason, suggestion)
+        };
+        // GSSAPI is also the default.
+        let mechanism = match settings.get(setting!(INTER_BROKER_MECHANISM)).parse() {
+            Ok(Mechanism::Gssapi) if self.secret.is_some() => return Ok(()),
+            Ok(Mechanism::Gssapi) => {
+                return Err(invalid("brokers do not log in to each other with GSSAPI".into()));
+            }
+            parsed => parsed.map_err(|error| invalid(error.to_string()))?,
+        };
         if !scope.enabled_sasl_mechanisms()?.contains(&mechanism) {
             let reason = format!("{mechanism} is not enabled");
             return Err(scope.error(

@@ -46,6 +46,8 @@ pub(crate) fn jaas_file(zookeeper_section: &str) -> jaas::File {
     };
     let modules = ["plain.Plain", "scram.Scram", "oauthbearer.OAuthBearer"];
     let server = modules.map(|it| entry(&format!("kafka.common.security.{it}")));
+    let kerberos = "com.sun.security.auth.module.Krb5LoginModule required keyTab=a principal=a;";
+    let server = server.into_iter().chain(jaas::parse_entry(kerberos)).collect();
     let zookeeper = vec![entry("zookeeper.server.auth.Digest")];
-    [("KafkaServer".into(), server.into()), (zookeeper_section.into(), zookeeper)].into()
+    [("KafkaServer".into(), server), (zookeeper_section.into(), zookeeper)].into()
 }

@@ -71,6 +71,7 @@ fn invalid_security_settings_are_rejected_without_showing_passwords() {
             "sasl.mechanism.inter.broker.protocol",
         ),
         (&[SASL], "sasl.enabled.mechanisms: SASL mechanism GSSAPI"),
+        (&[SASL, "sasl.kerberos.principal.to.local.rules=RULE:[1:$2]"], "local.rules: rule 1 has"),
         (&[SASL, "sasl.enabled.mechanisms="], "sasl.enabled.mechanisms"),
         (&[SASL, "sasl.enabled.mechanisms=PLAIN"], "PLAIN has no users"),
         (&[SASL, "sasl.enabled.mechanisms=PLAIN", &variable], "option user_a is a variable"),

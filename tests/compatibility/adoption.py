@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, Producer
 
@@ -222,7 +223,7 @@ class Adoption:
         producer.flush()
         return producer
 
-    def observe(self) -> dict[str, object]:
+    def observe(self) -> dict[str, Any]:
         denial = Producer(client("alice")).list_topics("private", timeout=60).topics["private"].error
         assert denial is not None and denial.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED, denial
         groups = json.loads(self.janus("groups describe billing -o json"))

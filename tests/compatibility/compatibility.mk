@@ -33,6 +33,9 @@ adoption-kraft: build-test-programs tools-test ## Adopt Kafka 4.4 and 3.9 cluste
 	    $(ISOLATED) $(PYTHON_HOME)/bin/python -u \
 	        tests/compatibility/adoption_kraft.py $$libs $(RESULTS)/adoption-kraft || exit 1; \
 	done
+	@deploy/setup/packages default-jdk-headless
+	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)
+	$(ISOLATED_PYTHON) -u tests/compatibility/adoption_kerberos.py '$(STREAMS_LIBS)/*' $(RESULTS)/adoption-kerberos
 
 export MIRRORMAKER_LIBS ?= $(HOME)/.cache/janus/mirrormaker/libs
 tools-mirrormaker: tools-test
@@ -51,9 +54,10 @@ mirror: build-test-programs tools-clients ## Migrate from Kafka 3.9 and 4.4 with
 
 # The package is only unpacked, because installing it would start a service.
 PROMETHEUS_HOME ?= $(HOME)/.cache/janus/prometheus
+# Some Debian releases have promtool in the package of Prometheus.
 $(PROMETHEUS_HOME)/usr/bin/%:
 	mkdir -p $(PROMETHEUS_HOME)
-	cd $(PROMETHEUS_HOME) && apt-get download $* && dpkg -x $*_*.deb . && rm $*_*.deb
+	cd $(PROMETHEUS_HOME) && { apt-get download $* || apt-get download prometheus; } && dpkg -x ./*.deb . && rm ./*.deb
 
 alerts: $(PROMETHEUS_HOME)/usr/bin/promtool ## Test the alerts for mirrors and backups with promtool
 	$< check config deploy/prometheus/prometheus.yml
@@ -74,4 +78,5 @@ stream-processors: build-test-programs flink-job ## Run Flink and Kafka Streams 
 	status=0; for mode in raft zookeeper; do \
 	    $(ISOLATED_PYTHON) $(FLINK) --mode $$mode --faults || status=1; \
 	    $(ISOLATED_PYTHON) $(STREAMS) --mode $$mode --faults || status=1; \
+	    $(ISOLATED_PYTHON) $(STREAMS) --mode $$mode --faults --streams-group || status=1; \
 	done; exit $$status

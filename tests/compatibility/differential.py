@@ -17,6 +17,11 @@ PROPERTIES = {
     "group.consumer.session.timeout.ms": "900000",
     "group.consumer.max.session.timeout.ms": "900000",
     "group.consumer.assignment.interval.ms": "0",
+    "group.streams.session.timeout.ms": "900000",
+    "group.streams.max.session.timeout.ms": "900000",
+    "group.streams.assignment.interval.ms": "0",
+    "group.streams.initial.rebalance.delay.ms": "0",
+    "group.streams.assignor.offload.enable": "false",
     # With a higher limit, the brokers would choose different portions for the deliveries before the last.
     "group.share.delivery.count.limit": "3",
     "group.share.record.lock.duration.ms": "900000",

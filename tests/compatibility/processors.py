@@ -3,22 +3,25 @@
 import argparse
 import json
 import math
+import signal
 import sys
 from abc import ABC, abstractmethod
 from collections import Counter, defaultdict
+from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from harness.local import LocalCluster
-from harness.programs import binary, run
+from harness.programs import binary, run, write_properties
 from harness.waiting import wait_until
-from servers import JAVA, check_running, daemon, empty_directory
+from servers import JAVA, check_running, daemon, empty_directory, is_running, send_signal
 
 CLICKS, PURCHASES = "cliques_do_site", "transacoes_concluidas"
 PARTITIONS = 6
 WINDOW_MS = 15 * 60 * 1000
+SHORT_SESSION = "--set group.streams.min.session.timeout.ms=15000 --set group.streams.session.timeout.ms=15000"
 
 Event = dict[str, Any]
 
@@ -30,8 +33,8 @@ def canonical(event: Event) -> str:
 class KcatCluster(LocalCluster):
     """Is read with kcat. `root` also holds the directories of the processor and the shop."""
 
-    def __init__(self, root: Path) -> None:
-        super().__init__(root / "cluster", "--timeout=180")
+    def __init__(self, root: Path, name: str = "cluster") -> None:
+        super().__init__(root / name, "--timeout=180")
         self.root = root
 
     def is_in_sync(self) -> bool:
@@ -104,10 +107,12 @@ class Flink(Processor):
 
 class Streams(Processor):
     output = "product_views"
+    group = "product-views"
+    settings: tuple[str, ...] = ()
 
     def arguments(self) -> list[str]:
         source = Path(__file__).resolve().parent / "streams/ProductViews.java"
-        return [str(source), self.cluster.bootstrap, str(self.cluster.root / "state")]
+        return [str(source), self.cluster.bootstrap, f"{self.cluster.data}-state", *self.settings]
 
     def batch(self) -> list[Event]:
         totals = Counter(event["product"] for event in self.cluster.read(CLICKS))
@@ -141,6 +146,46 @@ def inject_faults(processor: Processor, mode: str) -> None:
     print(f"switching to {other} mode", flush=True)
     processor.cluster.janus(f"mode switch --to {other}")
     await_progress(processor)
+
+
+def stop_gracefully(streams: Streams, job: ExitStack) -> None:
+    directory = streams.cluster.root / "job"
+    send_signal(directory, signal.SIGTERM)
+    wait_until("the application to exit", lambda: not is_running(directory))
+    job.close()
+    wait_until("an empty group", lambda: describe_group(streams)["state"] == "Empty", interval=1)
+
+
+def describe_group(streams: Streams) -> dict[str, Any]:
+    return json.loads(streams.cluster.janus(f"groups describe {streams.group} --output json"))
+
+
+def convert_to_streams_group(streams: Streams, job: ExitStack, start_job: Callable[[], None]) -> None:
+    print("converting the classic group to a streams group", flush=True)
+    stop_gracefully(streams, job)
+    streams.settings = ("group.protocol=streams",)
+    start_job()
+    group = describe_group(streams)
+    assert group["type"] == "streams" and len(group["members"]) == 2, group
+
+
+def fail_over(streams: Streams, job: ExitStack, standby: KcatCluster) -> None:
+    """The application stops with a backlog. Only what is copied can be processed exactly once, so this waits for it."""
+    print("failing over to a mirror", flush=True)
+    primary = streams.cluster
+    source = write_properties(primary.root / "source.properties", {"bootstrap.servers": primary.bootstrap})
+
+    def committed(cluster: KcatCluster) -> list[tuple[str, int, int]]:
+        described = json.loads(cluster.attempt(f"groups describe {streams.group} --output json").stdout or "{}")
+        return [(it["topic"], it["partition"], it["committed"]) for it in described.get("offsets", [])]
+
+    copier = (*standby.command, "mirror", "run", "dr", "--source", source, "--topics", ".*")
+    with daemon(primary.root / "copier", *copier):
+        stop_gracefully(streams, job)
+        wait_until("the copied offsets", lambda: committed(standby) == committed(primary), interval=1)
+        wait_until("a backlog", lambda: len(standby.read(CLICKS)) > len(standby.read(streams.output)), interval=1)
+        standby.janus("mirror failover dr --yes")
+    streams.cluster = standby
 
 
 def verify(processor: Processor) -> bool:
@@ -179,13 +224,15 @@ def main() -> int:
     parser.add_argument("out", type=Path, help="directory for data and logs")
     parser.add_argument("--mode", choices=("raft", "zookeeper"), default="raft")
     parser.add_argument("--faults", action="store_true", help="kill the brokers and the processor, and switch the mode")
+    parser.add_argument("--streams-group", action="store_true", help="convert to it first, and end on a mirror")
     options = parser.parse_args()
-    root = empty_directory(options.out.resolve() / f"{options.processor}-{options.mode}")
+    name = f"{options.processor}{'-group' * options.streams_group}-{options.mode}"
+    root = empty_directory(options.out.resolve() / name)
     cluster = KcatCluster(root)
     processor = processors[options.processor](cluster, options.classpath)
     print(f"starting Janus in {options.mode} mode and {options.processor}; logs are in {root}", flush=True)
 
-    with cluster.running(f"--port 0 --mode {options.mode}"), ExitStack() as job:
+    with cluster.running(f"--port 0 --mode {options.mode} {SHORT_SESSION}"), ExitStack() as sites, ExitStack() as job:
 
         def start_job() -> None:
             job.enter_context(daemon(root / "job", *JAVA, "-cp", processor.classpath, *processor.arguments()))
@@ -196,11 +243,19 @@ def main() -> int:
         shop = ("demo", "--bootstrap", cluster.bootstrap, "--seconds=3600", "--rate=200")
         with daemon(root / "shop", binary("janus"), *shop):
             start_job()
+            if options.streams_group:
+                convert_to_streams_group(processor, job, start_job)
             if options.faults:
                 inject_faults(processor, options.mode)
                 print(f"killing {options.processor}", flush=True)
                 job.close()
                 start_job()
+            if options.streams_group:
+                standby = KcatCluster(root, "standby")
+                sites.enter_context(standby.running(f"--port 0 --controllers 1 --mode {options.mode}"))
+                fail_over(processor, job, standby)
+                start_job()
+                assert describe_group(processor)["type"] == "streams"
         return 0 if verify(processor) else 1
 
 

@@ -32,7 +32,7 @@ const USABLE_BY_ALL: [&str; 9] = [
 /// Only `adopt` and `backup` read the servers' files, and no other tool depends on their internals.
 const DEPENDENCIES: &[(&str, &str)] = &[
     ("connection", "kafka"),
-    ("startup", "config grpc telemetry"),
+    ("startup", "config grpc gssapi telemetry"),
     ("planner", "config"),
     ("metadata", "config planner"),
     ("metadata-copy", "grpc metadata"),
@@ -46,6 +46,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "config controller-core grpc metadata metadata-raft metadata-zookeeper startup telemetry",
     ),
     ("bucket", "config"),
+    ("client-metrics", "kafka records telemetry"),
     ("partition-log", "records"),
     ("replica-state", "metadata"),
     ("share-state", "config coordinator-state kafka"),
@@ -58,7 +59,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     ("group-state", "coordinator-state kafka"),
     (
         "janus-broker",
-        "bucket config connection coordinator-state group-state grpc kafka metadata metadata-copy \
+        "bucket client-metrics config connection coordinator-state group-state grpc kafka metadata metadata-copy \
          metadata-zookeeper mirror-protocol partition-log records replica-state share-state startup strays \
          telemetry tier-protocol tier-state tier-store transaction-state",
     ),
@@ -69,7 +70,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     (
         "adopt",
         "admin-client config deployment kafka metadata metadata-kraft metadata-zookeeper \
-         partition-log records startup",
+         partition-log startup",
     ),
     (
         "backup",

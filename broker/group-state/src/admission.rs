@@ -31,7 +31,13 @@ pub(crate) fn check_admission(
         Request::DeleteOffsets(delete) => validate_group_id(&delete.group_id),
         Request::CommitOffsets(commit) => validate_commit_name_lengths(commit),
         Request::ConsumerHeartbeat(heartbeat) => validate_consumer_heartbeat(heartbeat, config),
-        Request::ListSharePartitions(group_id) => validate_group_id(group_id),
+        Request::StreamsHeartbeat(group_id, _) => first_problem([
+            (is_blank(group_id), "the group id is empty"),
+            (group_id.len() > NAME_BYTES_MAX, "the group id is too long"),
+        ]),
+        Request::ListSharePartitions(group_id) | Request::DescribeStreamsGroup(group_id) => {
+            validate_group_id(group_id)
+        }
         Request::ResetShareOffsets(reset) => validate_group_id(&reset.group_id),
         Request::DeleteShareOffsets(delete) => validate_group_id(&delete.group_id),
         Request::FetchOffsets(_)
@@ -83,7 +89,6 @@ fn validate_consumer_heartbeat(
     request: &ConsumerHeartbeat,
     config: &Config,
 ) -> Result<(), GroupError> {
-    let is_blank = |name: &Name| name.trim().is_empty();
     let (epoch, joins) = (request.member_epoch, request.member_epoch == JOIN_EPOCH);
     let topics = request.topics.iter().flat_map(|topics| topics.iter());
     let mut names = [&request.group_id, &request.member_id, &request.client_id]
@@ -91,22 +96,18 @@ fn validate_consumer_heartbeat(
         .chain([&request.instance_id, &request.rack_id, &request.pattern].into_iter().flatten())
         .chain(topics.clone());
     let requires_topics = match request.group_type {
-        GroupType::Consumer => false,
+        GroupType::Consumer | GroupType::Streams => false,
         GroupType::Share => true,
     };
-    let problems = [
+    first_problem([
         (is_blank(&request.member_id) && epoch != STATIC_LEAVE_EPOCH, "the member id is empty"),
         (is_blank(&request.group_id), "the group id is empty"),
-        (request.instance_id.as_ref().is_some_and(is_blank), "the instance id is empty"),
-        (request.rack_id.as_ref().is_some_and(is_blank), "the rack id is empty"),
+    ])?;
+    first_problem(member_problems(epoch, &request.instance_id, &request.rack_id))?;
+    first_problem([
         (
             joins && requires_topics && topics.clone().next().is_none(),
             "a join requires a subscription",
-        ),
-        (epoch < STATIC_LEAVE_EPOCH, "the member epoch is less than -2"),
-        (
-            epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(),
-            "member epoch -2 requires an instance id",
         ),
         (
             joins && !request.has_all_fields(),
@@ -121,15 +122,41 @@ fn validate_consumer_heartbeat(
             topics.map(|it| it.len() + 1).sum::<usize>() > config.member_metadata_bytes_max,
             "the subscription is too large",
         ),
-    ];
-    if let Some((_, problem)) = problems.into_iter().find(|(applies, _)| *applies) {
-        return Err(GroupError::InvalidRequest(problem));
-    }
+    ])?;
     let is_enabled = |name: &str| config.consumer.assignors.iter().any(|it| it.name() == name);
     if !request.assignor.as_deref().is_none_or(is_enabled) {
         return Err(GroupError::UnsupportedAssignor);
     }
     Ok(())
+}
+
+/// The problems that the heartbeat of any modern group can have.
+pub(crate) fn member_problems(
+    epoch: i32,
+    instance_id: &Option<Name>,
+    rack_id: &Option<Name>,
+) -> [(bool, &'static str); 4] {
+    [
+        (instance_id.as_ref().is_some_and(is_blank), "the instance id is empty"),
+        (rack_id.as_ref().is_some_and(is_blank), "the rack id is empty"),
+        (epoch < STATIC_LEAVE_EPOCH, "the member epoch is less than -2"),
+        (
+            epoch == STATIC_LEAVE_EPOCH && instance_id.is_none(),
+            "member epoch -2 requires an instance id",
+        ),
+    ]
+}
+
+/// Rejects a request with the first of the problems that applies.
+pub(crate) fn first_problem(
+    problems: impl IntoIterator<Item = (bool, &'static str)>,
+) -> Result<(), GroupError> {
+    let found = problems.into_iter().find(|(applies, _)| *applies);
+    found.map_or(Ok(()), |(_, problem)| Err(GroupError::InvalidRequest(problem)))
+}
+
+fn is_blank(name: &Name) -> bool {
+    name.trim().is_empty()
 }
 
 fn validate_commit_name_lengths(commit: &CommitOffsets) -> Result<(), GroupError> {

@@ -65,6 +65,10 @@ impl<T: Ord + Clone> MemberAssignment<T> {
         since.is_some_and(|since| *since <= epoch)
     }
 
+    pub(crate) fn is_revoking(&self) -> bool {
+        self.progress == ReconciliationState::Unrevoked && !self.revoking.is_empty()
+    }
+
     pub(crate) fn is_reconciled(&self, target_epoch: i32) -> bool {
         self.progress == ReconciliationState::Stable && self.epoch == target_epoch
     }

@@ -5,13 +5,17 @@ use coordinator_state::BoundedSetting;
 
 use crate::assignor::Assignor;
 
-/// The type of a group whose partitions the coordinator assigns. Code that depends on the type uses
+/// The type of a group whose partitions or tasks the coordinator assigns. Code that depends on the type uses
 /// an exhaustive `match`, so that a new type cannot be mistaken for an existing one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupType {
     Consumer,
     Share,
+    Streams,
 }
+
+pub(crate) const STANDBY_REPLICAS: &str = "streams.num.standby.replicas";
+pub(crate) const INITIAL_DELAY: &str = "streams.initial.rebalance.delay.ms";
 
 /// The keys of the per-group configuration.
 pub(crate) struct GroupKeys {
@@ -25,13 +29,14 @@ impl GroupType {
         match self {
             Self::Consumer => "consumer",
             Self::Share => "share",
+            Self::Streams => "streams",
         }
     }
 
     /// Whether the group commits offsets to `__consumer_offsets`. Only such a group expires.
     pub(crate) fn commits_offsets(self) -> bool {
         match self {
-            Self::Consumer => true,
+            Self::Consumer | Self::Streams => true,
             Self::Share => false,
         }
     }
@@ -39,7 +44,7 @@ impl GroupType {
     /// Whether the share coordinator keeps state for the group's partitions.
     pub(crate) fn uses_share_coordinator(self) -> bool {
         match self {
-            Self::Consumer => false,
+            Self::Consumer | Self::Streams => false,
             Self::Share => true,
         }
     }
@@ -55,6 +60,11 @@ impl GroupType {
                 session_timeout: "share.session.timeout.ms",
                 heartbeat_interval: "share.heartbeat.interval.ms",
                 assignment_interval: "share.assignment.interval.ms",
+            },
+            Self::Streams => GroupKeys {
+                session_timeout: "streams.session.timeout.ms",
+                heartbeat_interval: "streams.heartbeat.interval.ms",
+                assignment_interval: "streams.assignment.interval.ms",
             },
         }
     }
@@ -102,9 +112,14 @@ pub struct Config {
     pub write_bytes_max: usize,
     pub consumer: GroupTypeConfig,
     pub share: GroupTypeConfig,
+    pub streams: GroupTypeConfig,
+    /// `group.streams.num.standby.replicas`, up to `group.streams.max.standby.replicas`.
+    pub streams_standby_replicas: BoundedSetting,
+    /// `group.streams.initial.rebalance.delay.ms`: how long an empty group waits for more members.
+    pub streams_initial_delay_ms: BoundedSetting,
 }
 
-/// The `group.consumer.*` settings, or the `group.share.*` settings that concern membership.
+/// The settings under `group.consumer`, `group.share` or `group.streams` that concern membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupTypeConfig {
     pub session_timeout_ms: BoundedSetting,
@@ -139,6 +154,7 @@ impl Config {
         match group_type {
             GroupType::Consumer => &self.consumer,
             GroupType::Share => &self.share,
+            GroupType::Streams => &self.streams,
         }
     }
 
@@ -149,7 +165,15 @@ impl Config {
         old: impl Fn(&str) -> Option<&'a str>,
         new: impl Fn(&str) -> Option<&'a str>,
     ) -> Result<(), GroupConfigError> {
-        for group_type in [GroupType::Consumer, GroupType::Share] {
+        let check_range = |group_type, key, bounds @ BoundedSetting { min, max, .. }| match old(key)
+            != new(key)
+            && bounds.is_out_of_range(new(key))
+        {
+            true => Err(GroupConfigError::OutOfRange { group_type, key, min, max }),
+            false => Ok(()),
+        };
+        check_range(GroupType::Streams.name(), STANDBY_REPLICAS, self.streams_standby_replicas)?;
+        for group_type in [GroupType::Consumer, GroupType::Share, GroupType::Streams] {
             let (config, keys) = (self.of_type(group_type), group_type.keys());
             let group_type = group_type.name();
             let settings = [
@@ -157,14 +181,14 @@ impl Config {
                 (keys.heartbeat_interval, config.heartbeat_interval_ms),
                 (keys.assignment_interval, config.assignment_interval_ms),
             ];
-            for (key, bounds @ BoundedSetting { min, max, .. }) in settings {
-                if old(key) != new(key) && bounds.is_out_of_range(new(key)) {
-                    return Err(GroupConfigError::OutOfRange { group_type, key, min, max });
-                }
+            for (key, bounds) in settings {
+                check_range(group_type, key, bounds)?;
             }
             let [session_ms, heartbeat_ms, _] =
                 settings.map(|(key, bounds)| bounds.clamped_override_or_default(new(key)));
-            if session_ms <= heartbeat_ms {
+            let is_changed =
+                [keys.session_timeout, keys.heartbeat_interval].iter().any(|it| old(it) != new(it));
+            if is_changed && session_ms <= heartbeat_ms {
                 return Err(GroupConfigError::SessionTooShort(group_type));
             }
         }
@@ -205,6 +229,9 @@ impl Config {
                 assignors: vec![Assignor::Simple],
                 ..consumer.clone()
             },
+            streams: GroupTypeConfig { assignors: Vec::new(), ..consumer.clone() },
+            streams_standby_replicas: BoundedSetting { default: 0, min: 0, max: 2 },
+            streams_initial_delay_ms: BoundedSetting { default: 3_000, min: 0, max: i32::MAX },
             consumer,
         }
     }

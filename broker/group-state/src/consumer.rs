@@ -1,5 +1,6 @@
-//! Modern groups, whose partitions the coordinator assigns: consumer groups (KIP-848), and share
-//! groups (KIP-932), whose differences are in `share`.
+//! Modern groups, whose work the coordinator assigns: consumer groups (KIP-848), share groups
+//! (KIP-932), whose differences are in `share`, and streams groups (KIP-1071), which have their own
+//! state and share only the journal and the timers (`streams`, `sessions`).
 //!
 //! The group epoch rises when members, subscriptions or topics change. An assignor then computes a
 //! target assignment (`target`), and each member converges to it with its own heartbeats
@@ -22,8 +23,10 @@ mod offsets;
 mod patterns;
 mod reconcile;
 mod records;
+mod sessions;
 mod share;
 mod state;
+mod streams;
 mod target;
 
 use std::collections::BTreeMap;
@@ -32,6 +35,7 @@ use crate::Name;
 use crate::config::GroupType;
 use crate::group::ClassicGroup;
 use crate::job::JobId;
+use crate::streams::StreamsGroup;
 use journal::UnreplicatedChanges;
 pub(crate) use migration::Downgrade;
 pub(crate) use offsets::RejectedPartitions;
@@ -47,6 +51,8 @@ pub(crate) struct ModernGroup {
     pub(crate) group_type: GroupType,
     /// The group's persistent state, including changes that are not replicated yet.
     pub(crate) state: ModernGroupData,
+    /// The state of a streams group, whose `state` stays empty.
+    pub(crate) streams: Option<Box<StreamsGroup>>,
     journal: UnreplicatedChanges,
     pub(crate) origin: RollbackState,
     pub(crate) downgrade: Option<Downgrade>,
@@ -57,6 +63,8 @@ pub(crate) struct ModernGroup {
     assigning: Option<JobId>,
     /// Monotonic time of the last target assignment.
     assigned_ms: Option<i64>,
+    /// Monotonic time until which a streams group that was empty waits for more members.
+    gathering_until_ms: i64,
     /// For each subscription regex, the state of the latest search for matching topics.
     refreshes: BTreeMap<Name, PatternRefresh>,
     /// Wall-clock time at which a member was last removed, if that happened on this coordinator.
@@ -85,12 +93,14 @@ impl ModernGroup {
             id,
             group_type,
             state: ModernGroupData::default(),
+            streams: (group_type == GroupType::Streams).then(Box::default),
             journal: UnreplicatedChanges::default(),
             origin,
             downgrade: None,
             checked_version: None,
             assigning: None,
             assigned_ms: None,
+            gathering_until_ms: i64::MIN,
             refreshes: BTreeMap::new(),
             member_removed_ms: None,
             deleted_topic_epochs: BTreeMap::new(),
@@ -99,7 +109,7 @@ impl ModernGroup {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.state.members.is_empty()
+        self.member_count() == 0
     }
 
     /// Whether the share coordinator may have state for this group.

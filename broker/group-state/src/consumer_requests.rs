@@ -1,5 +1,5 @@
 //! Routes requests and write results to modern groups, and replaces a group when it converts
-//! between the classic and the consumer protocol.
+//! to or from the classic protocol.
 
 use coordinator_state::ClusterMetadataView;
 use tracing::info;
@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::coordinator::Coordinator;
 use crate::group::ClassicGroup;
 use crate::reply::{GroupError, Reply};
-use crate::request::{ConsumerHeartbeat, JOIN_EPOCH, Request};
+use crate::request::{JOIN_EPOCH, Request};
 use crate::{EventContext, Name, ReplyToken};
 
 impl Coordinator {
@@ -27,11 +27,19 @@ impl Coordinator {
     }
 
     /// Rejects a request that the type of its group does not have. Classic and consumer groups
-    /// convert to each other, but never to or from a share group.
+    /// convert to each other, and so do empty classic and streams groups.
     pub(crate) fn check_group_type(&self, request: &Request) -> Result<(), GroupError> {
         let (id, error) = match request {
+            Request::StreamsHeartbeat(id, _) => {
+                return self
+                    .modern_groups
+                    .get(id)
+                    .map_or(Ok(()), |it| it.streams_group().map(drop));
+            }
             Request::ConsumerHeartbeat(it) => match it.group_type {
-                GroupType::Consumer => (&it.group_id, GroupError::NotAConsumerGroup),
+                GroupType::Consumer | GroupType::Streams => {
+                    (&it.group_id, GroupError::NotAConsumerGroup)
+                }
                 GroupType::Share => {
                     let found = self.modern_group(&it.group_id, GroupType::Share);
                     return if self.has_group(&it.group_id) { found.map(drop) } else { Ok(()) };
@@ -48,9 +56,12 @@ impl Coordinator {
                 None => return Ok(()),
             },
         };
-        match self.modern_groups.get(id).map(|it| it.group_type) {
-            None | Some(GroupType::Consumer) => Ok(()),
-            Some(GroupType::Share) => Err(error),
+        let Some(group) = self.modern_groups.get(id) else { return Ok(()) };
+        match (group.group_type, request) {
+            (GroupType::Consumer, _)
+            | (GroupType::Streams, Request::CommitOffsets(_) | Request::DeleteOffsets(_)) => Ok(()),
+            (GroupType::Streams, Request::Join(_)) if group.is_empty() => Ok(()),
+            (GroupType::Share | GroupType::Streams, _) => Err(error),
         }
     }
 
@@ -92,6 +103,9 @@ impl Coordinator {
             Request::ConsumerHeartbeat(it) => {
                 Reply::ConsumerHeartbeat(group.heartbeat(context, cluster, it))
             }
+            Request::StreamsHeartbeat(_, it) => {
+                Reply::StreamsHeartbeat(group.streams_heartbeat(context, cluster, it))
+            }
             Request::Join(it) => Reply::Join(group.classic_join(context, cluster, it)),
             Request::Sync(it) => Reply::Sync(group.classic_sync(context, cluster, it)),
             Request::Heartbeat(it) => {
@@ -108,45 +122,41 @@ impl Coordinator {
         None
     }
 
-    /// Serves a heartbeat for a group that does not exist or is a classic group.
-    pub(crate) fn create_modern_group_on_heartbeat(
+    /// Serves a heartbeat for a group that does not exist or is a classic group. `heartbeat` passes
+    /// it to the new group.
+    pub(crate) fn create_modern_group_on_heartbeat<E: From<GroupError>>(
         &mut self,
         token: ReplyToken,
-        request: &ConsumerHeartbeat,
+        (id, group_type, member_epoch): (&Name, GroupType, i32),
         cluster: &dyn ClusterMetadataView,
-    ) -> Result<(), GroupError> {
-        let id = &request.group_id;
+        heartbeat: impl FnOnce(&mut ModernGroup, &mut Context) -> Result<Reply, E>,
+    ) -> Result<(), E> {
         let classic = self.groups.get(id);
-        match (request.member_epoch, classic) {
+        match (member_epoch, classic) {
             (JOIN_EPOCH, None) if self.has_reached_group_limit() => {
-                return Err(GroupError::GroupMaxSizeReached);
+                return Err(GroupError::GroupMaxSizeReached.into());
             }
             (JOIN_EPOCH, _) => {}
-            (_, None) => return Err(GroupError::GroupIdNotFound),
-            // The sender was a member of a consumer group that has become a classic group since the
+            (_, None) => return Err(GroupError::GroupIdNotFound.into()),
+            // The sender was a member of a modern group that has become a classic group since the
             // member timed out. Return UNKNOWN_MEMBER_ID so that the client rejoins;
             // GROUP_ID_NOT_FOUND would be fatal to it.
-            (1.., Some(_)) => return Err(GroupError::UnknownMemberId),
-            (_, Some(_)) => return Err(GroupError::NotAConsumerGroup),
+            (1.., Some(_)) => return Err(GroupError::UnknownMemberId.into()),
+            (_, Some(_)) => return Err(GroupError::not_of_type(group_type).into()),
         }
         let context = &mut self.context;
-        let mut group = ModernGroup::create_or_upgrade(
-            id,
-            request.group_type,
-            classic,
-            &context.config,
-            cluster,
-        )
-        .inspect_err(|error| info!(group = &**id, %error, "rejected a member"))?;
-        let status = group.heartbeat(context, cluster, request)?;
+        let mut group =
+            ModernGroup::create_or_upgrade(id, group_type, classic, &context.config, cluster)
+                .inspect_err(|error| info!(group = &**id, %error, "rejected a member"))?;
+        let reply = heartbeat(&mut group, context)?;
         if let Some(mut classic) = self.groups.remove(id) {
-            info!(group = &**id, "converting the classic group to a consumer group");
+            info!(group = &**id, "converting the classic group to a {} group", group_type.name());
             classic.suspend(context);
             group.origin = RollbackState::Upgraded(Box::new(classic));
             group.restore_timers(context, cluster);
         }
         group.queue_staged_batch(context);
-        group.reply_once_replicated(context, token, Reply::ConsumerHeartbeat(Ok(status)));
+        group.reply_once_replicated(context, token, reply);
         self.modern_groups.insert(id.clone(), group);
         Ok(())
     }
@@ -173,7 +183,8 @@ impl Coordinator {
         if group.is_replicated()
             && let Some(Downgrade { classic, parked }) = group.downgrade.take()
         {
-            info!(group = &**id, "converted the consumer group to a classic group");
+            let old_type = group.group_type.name();
+            info!(group = &**id, "converted the {old_type} group to a classic group");
             self.revert_to_classic_or_remove(id, Some(*classic));
             for (token, request) in parked {
                 self.serve(token, request, event_context);

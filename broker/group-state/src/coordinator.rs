@@ -17,6 +17,7 @@ use crate::rebalance::ReplaceError;
 use crate::records::OffsetOrGroupRecord;
 use crate::reply::{GroupError, JoinReply, Reply};
 use crate::request::{Join, Leave, Request, Sync};
+use crate::streams::StreamsChange;
 use crate::timers::Timer;
 use crate::{
     CoordinatorShard, Effects, EventContext, Name, ReplyToken, WriteError, WriteId, records,
@@ -29,16 +30,25 @@ pub struct Coordinator {
     /// The classic groups, including those that only store offsets. A group id is never both here
     /// and in `modern_groups`.
     pub(crate) groups: BTreeMap<Name, ClassicGroup>,
-    /// The consumer groups and share groups.
+    /// The consumer groups, share groups and streams groups.
     pub(crate) modern_groups: BTreeMap<Name, ModernGroup>,
     /// The share groups that were loaded while share groups were disabled. They do not occupy their ids.
     pub(crate) disabled_groups: BTreeMap<Name, ModernGroup>,
+    /// The streams groups of the log, until streams groups are enabled. They do not occupy their ids.
+    pub(crate) replayed_streams_groups: BTreeMap<Name, ReplayedStreamsGroup>,
     /// Groups whose tombstones are in flight. They are restored if the write fails.
     pub(crate) deleted: BTreeMap<WriteId, Vec<DeletedGroup>>,
     pub(crate) offsets: OffsetStore,
     pub(crate) context: Context,
     /// Whether the last write to the offsets topic failed. Used to log repeated failures once.
     writes_fail: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct ReplayedStreamsGroup {
+    pub(crate) group: ModernGroup,
+    /// Whether a group of another type has a later record under the same id.
+    pub(crate) is_superseded: bool,
 }
 
 #[derive(Debug)]
@@ -72,6 +82,7 @@ impl CoordinatorShard for Coordinator {
             groups: BTreeMap::new(),
             modern_groups: BTreeMap::new(),
             disabled_groups: BTreeMap::new(),
+            replayed_streams_groups: BTreeMap::new(),
             deleted: BTreeMap::new(),
             offsets: OffsetStore::new(),
             context: Context::new(config),
@@ -251,6 +262,7 @@ impl CoordinatorShard for Coordinator {
     /// topics on its next heartbeat.
     fn metadata_changed(&mut self, event_context: &EventContext<'_>) -> Effects {
         self.enable_share_groups(event_context);
+        self.enable_streams_groups(event_context);
         self.context.metadata_version += 1;
         self.context.take_effects()
     }
@@ -278,7 +290,10 @@ impl CoordinatorShard for Coordinator {
         let group_id = match records::decode(key, None).ok()? {
             Some(OffsetOrGroupRecord::Offset(offset, _)) => offset.group_id,
             Some(OffsetOrGroupRecord::Group(group_id, _)) => group_id,
-            None => consumer::decode(key, None).ok()??.0,
+            None => match consumer::decode(key, None).ok()? {
+                Some((group_id, ..)) => group_id,
+                None => StreamsChange::decode(key, None).ok()??.0,
+            },
         };
         Some(format!("group {group_id:?}"))
     }
@@ -349,12 +364,44 @@ impl Coordinator {
             Request::DeleteOffsets(delete) => self.delete_offsets(&delete, token),
             Request::DeleteGroups(group_ids) => self.delete_groups(&group_ids, token),
             Request::WriteMarker(marker) => self.write_marker(marker, token),
-            Request::ConsumerHeartbeat(heartbeat) => {
-                if let Err(error) =
-                    self.create_modern_group_on_heartbeat(token, &heartbeat, event_context.cluster)
-                {
+            Request::ConsumerHeartbeat(it) => {
+                let sender = (&it.group_id, it.group_type, it.member_epoch);
+                let served = self.create_modern_group_on_heartbeat(
+                    token,
+                    sender,
+                    cluster,
+                    |group, context| {
+                        group.heartbeat(context, cluster, &it).map(Ok).map(Reply::ConsumerHeartbeat)
+                    },
+                );
+                if let Err(error) = served {
                     self.context.reply(token, Reply::ConsumerHeartbeat(Err(error)));
                 }
+            }
+            Request::StreamsHeartbeat(id, it) => {
+                let sender = (&id, GroupType::Streams, it.member_epoch);
+                let served = it.validate().and_then(|()| {
+                    self.create_modern_group_on_heartbeat(
+                        token,
+                        sender,
+                        cluster,
+                        |group, context| {
+                            group
+                                .streams_heartbeat(context, cluster, &it)
+                                .map(Ok)
+                                .map(Reply::StreamsHeartbeat)
+                        },
+                    )
+                });
+                if let Err(error) = served {
+                    self.context.reply(token, Reply::StreamsHeartbeat(Err(error)));
+                }
+            }
+            Request::DescribeStreamsGroup(id) => {
+                let group = self.modern_group(&id, GroupType::Streams);
+                let described =
+                    group.and_then(|it| Ok(it.streams_group()?.describe(&id, cluster).into()));
+                self.context.reply(token, Reply::DescribeStreamsGroup(described));
             }
             Request::DescribeGroups(it) => {
                 self.context.reply(token, self.describe_classic_groups(&it))

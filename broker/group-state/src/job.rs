@@ -1,11 +1,15 @@
 //! The work that the group coordinator leaves to the broker: computations that are too slow for its
 //! event loop, and calls to the share coordinator.
 
+use std::collections::BTreeMap;
+
 use kafka::PartitionId;
 use uuid::Uuid;
 
 use crate::assignor::{Assignor, GroupSpec};
 use crate::pattern::{TopicPattern, TopicSearch};
+use crate::stream_task::Tasks;
+use crate::task_assignor::AssignmentSpec;
 use crate::{Name, Partitions, TopicNames};
 
 /// Identifies a background job of the group coordinator, so that a group can detect a stale result.
@@ -76,6 +80,7 @@ pub struct Job {
 #[derive(Debug, PartialEq)]
 pub(crate) enum JobInput {
     Assign { epoch: i32, assignor: Assignor, spec: GroupSpec },
+    AssignTasks { epoch: i32, spec: AssignmentSpec },
     Resolve { pattern: Name, search: TopicSearch },
 }
 
@@ -89,6 +94,7 @@ pub struct JobResult {
 #[derive(Debug)]
 pub(crate) enum JobOutput {
     Assigned { epoch: i32, targets: Vec<(Name, Partitions)> },
+    TasksAssigned { epoch: i32, targets: BTreeMap<Name, Tasks> },
     Resolved { pattern: Name, topics: Option<TopicNames> },
 }
 
@@ -98,6 +104,9 @@ impl Job {
         let output = match input {
             JobInput::Assign { epoch, assignor, spec } => {
                 JobOutput::Assigned { epoch, targets: assignor.assign(&spec) }
+            }
+            JobInput::AssignTasks { epoch, spec } => {
+                JobOutput::TasksAssigned { epoch, targets: spec.assign() }
             }
             JobInput::Resolve { pattern, search } => {
                 // Log a pattern that fails to compile. Requests are validated, but a record that

@@ -1,5 +1,5 @@
-//! The group coordinator as a pure state machine: classic groups, consumer groups (KIP-848), their
-//! offsets, and the members of share groups (KIP-932).
+//! The group coordinator as a pure state machine: classic groups, consumer groups (KIP-848), streams
+//! groups (KIP-1071), their offsets, and the members of share groups (KIP-932).
 //!
 //! One [`Coordinator`] is one [`CoordinatorShard`]: the groups and offsets of one partition of
 //! `__consumer_offsets`, which [`partition_for`] finds. It has no clock, socket, disk or lock. The
@@ -36,13 +36,12 @@
 //! | Classic groups | `group`, `membership`, `rebalance` |
 //! | Consumer groups | `consumer`, `consumer_requests`, `assignment`, `assignor`, `pattern`, `job` |
 //! | Share groups | the same, and `share_requests` |
-//! | Streams groups | [`streams`] |
+//! | Streams groups | [`streams`], `streams_messages`, `topology`, `stream_task`, `task_assignor` |
 //! | Offsets | `offsets`, `offset_requests`, `deletion` |
 //! | The log | `records`, `load` |
 //!
 //! [`Config`] bounds the state. The broker checks authorization and feature levels, verifies
-//! transactions, and bounds the requests that wait in a shard. The coordinator does not serve
-//! streams groups, and skips their records.
+//! transactions, and bounds the requests that wait in a shard.
 
 pub mod reply;
 pub mod request;
@@ -72,8 +71,12 @@ mod property_tests;
 mod rebalance;
 mod records;
 mod share_requests;
+mod stream_task;
+mod streams_messages;
 mod subscription;
+mod task_assignor;
 mod timers;
+mod topology;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -3,6 +3,10 @@
 //!
 //! Clusters that release 0.3.0 adopted may have records of share groups that have since lost their
 //! state. So those groups are left out while `share.version` is 0.
+//!
+//! While `streams.version` is 0, streams groups are left out too, and other groups may take their
+//! ids. The later record wins. The loser gets tombstones, or it would return when the winner's
+//! records are deleted and compacted away.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +16,13 @@ use tracing::{debug, warn};
 
 use crate::config::GroupType;
 use crate::consumer::{self, ModernGroup, ModernGroupChange, RollbackState};
-use crate::coordinator::Coordinator;
+use crate::context::InFlightWrite;
+use crate::coordinator::{Coordinator, ReplayedStreamsGroup};
 use crate::group::{ClassicGroup, ClassicGroupState};
 use crate::member::Member;
 use crate::records::{self, GroupMetadata, OffsetOrGroupRecord, RecordError};
 use crate::request::Protocol;
+use crate::streams::StreamsChange;
 use crate::timers::Timer;
 use crate::{EventContext, Name, WriteId, subscription};
 
@@ -24,7 +30,6 @@ use crate::{EventContext, Name, WriteId, subscription};
 const REPLAYED: WriteId = WriteId(0);
 
 impl Coordinator {
-    /// Replays one record. The records of streams groups are skipped.
     pub(crate) fn replay_record(&mut self, record: ReplayedRecord<'_>) -> Result<(), RecordError> {
         match records::decode(record.key, record.value)? {
             Some(OffsetOrGroupRecord::Offset(key, value)) => {
@@ -42,6 +47,7 @@ impl Coordinator {
                 }
             }
             Some(OffsetOrGroupRecord::Group(group_id, Some(metadata))) => {
+                self.supersede_streams_group(&group_id);
                 self.modern_groups.remove(&group_id);
                 self.groups.insert(group_id.clone(), group_from_metadata(&group_id, metadata));
             }
@@ -50,6 +56,9 @@ impl Coordinator {
                 if let Some((id, group_type, change)) = consumer::decode(record.key, record.value)?
                 {
                     self.replay_modern_group_change(id, group_type, change);
+                } else if let Some((id, change)) = StreamsChange::decode(record.key, record.value)?
+                {
+                    self.replay_streams_change(id, change);
                 }
             }
         }
@@ -69,6 +78,7 @@ impl Coordinator {
             return self.remove_modern_group(&id, group_type);
         }
         if !change.is_tombstone() && self.modern_group(&id, group_type).is_err() {
+            self.supersede_streams_group(&id);
             self.groups.remove(&id);
             let group = ModernGroup::new(id.clone(), group_type, RollbackState::Stored);
             self.modern_groups.insert(id.clone(), group);
@@ -77,6 +87,32 @@ impl Coordinator {
             self.modern_groups.get_mut(&id).filter(|it| it.group_type == group_type)
         {
             group.state.apply_returning_undo(change);
+        }
+    }
+
+    fn replay_streams_change(&mut self, id: Name, change: StreamsChange) {
+        if change == StreamsChange::GroupEpoch(None) {
+            return drop(self.replayed_streams_groups.remove(&id));
+        }
+        if !change.is_tombstone() {
+            self.groups.remove(&id);
+            self.modern_groups.remove(&id);
+            let new = || ReplayedStreamsGroup {
+                group: ModernGroup::new(id.clone(), GroupType::Streams, RollbackState::Stored),
+                is_superseded: false,
+            };
+            self.replayed_streams_groups.entry(id.clone()).or_insert_with(new).is_superseded =
+                false;
+        }
+        let replayed = self.replayed_streams_groups.get_mut(&id);
+        if let Some(group) = replayed.and_then(|it| it.group.streams.as_mut()) {
+            group.apply(change);
+        }
+    }
+
+    fn supersede_streams_group(&mut self, id: &Name) {
+        if let Some(replayed) = self.replayed_streams_groups.get_mut(id) {
+            replayed.is_superseded = true;
         }
     }
 
@@ -95,12 +131,12 @@ impl Coordinator {
     /// deleted before this coordinator was loaded.
     pub(crate) fn finish_loading(&mut self, event_context: &EventContext<'_>) {
         let is_disabled = |_: &Name, it: &mut ModernGroup| match it.group_type {
-            GroupType::Consumer => false,
+            GroupType::Consumer | GroupType::Streams => false,
             GroupType::Share => !has_share_groups(event_context),
         };
         self.disabled_groups = self.modern_groups.extract_if(.., is_disabled).collect();
         // Create an empty group for offsets whose group does not exist. This preserves the offsets
-        // of a group that Kafka converted to a group type that Janus does not support.
+        // of a group whose type is not enabled.
         for group_id in self.offsets.group_ids() {
             self.ensure_group(&group_id, None);
         }
@@ -124,6 +160,28 @@ impl Coordinator {
         context.schedule(Timer::OffsetExpiry, interval_ms);
         offsets.fill_missing_topic_ids(&|name| event_context.cluster.topic(name).map(|it| it.id));
         self.delete_offsets_of_deleted_topics(event_context.cluster);
+        self.enable_streams_groups(event_context);
+    }
+
+    /// Finishes loading the streams groups once they are enabled. Each takes the place of the classic
+    /// group that has only held its offsets.
+    pub(crate) fn enable_streams_groups(&mut self, event_context: &EventContext<'_>) {
+        if event_context.cluster.finalized_feature_level("streams.version") < 1 {
+            return;
+        }
+        self.context.update_clocks(event_context);
+        for (id, replayed) in std::mem::take(&mut self.replayed_streams_groups) {
+            let ReplayedStreamsGroup { mut group, is_superseded } = replayed;
+            let is_taken = self.modern_groups.contains_key(&id)
+                || self.groups.get(&id).is_some_and(|it| !it.never_had_members());
+            if is_superseded || is_taken {
+                self.context.write(group.tombstones(), InFlightWrite::default());
+            } else {
+                self.groups.remove(&id);
+                group.on_loaded(&mut self.context, event_context.cluster);
+                self.modern_groups.insert(id, group);
+            }
+        }
     }
 
     /// Finishes loading the share groups once they are enabled, which after an adoption or a rebuild

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use coordinator_state::Rejection;
-use kafka::messages::{consumer_group_describe, share_group_describe};
+use kafka::messages::{consumer_group_describe, share_group_describe, streams_group_describe};
 use uuid::Uuid;
 
 use crate::config::GroupType;
 use crate::request::LeavingMember;
+use crate::streams_messages::StreamsHeartbeatReply;
+use crate::topology::TopologyError;
 use crate::{Name, Partitions, TopicPartitions, WriteError};
 
 /// The group coordinator's reply. Each variant belongs to the [`Request`](crate::Request) variant
@@ -45,6 +47,8 @@ pub enum Reply {
     ResetShareOffsets(Result<(), GroupError>),
     /// The ids of the topics that had state.
     DeleteShareOffsets(Result<BTreeSet<Uuid>, GroupError>),
+    StreamsHeartbeat(Result<StreamsHeartbeatReply, StreamsError>),
+    DescribeStreamsGroup(Result<Box<streams_group_describe::DescribedGroup>, GroupError>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -174,7 +178,7 @@ pub struct ListedGroup {
     pub group_id: Name,
     /// The group's protocol type, such as `consumer`; empty if unknown.
     pub protocol_type: Name,
-    /// The group's type: `classic`, `consumer` or `share`.
+    /// The group's type: `classic`, `consumer`, `share` or `streams`.
     pub group_type: &'static str,
     /// The name of the state. Classic groups and consumer groups have different states.
     pub state: &'static str,
@@ -262,6 +266,8 @@ pub enum GroupError {
     NotAConsumerGroup,
     #[error("the group is not a share group")]
     NotAShareGroup,
+    #[error("the group is not a streams group")]
+    NotAStreamsGroup,
     /// The broker deletes the group's offsets, and then repeats the deletion of the group.
     #[error("the share group's offsets are not deleted yet: retry")]
     HasShareState,
@@ -277,11 +283,21 @@ pub enum GroupError {
     TransactionCoordinatorFenced,
 }
 
+/// Why a StreamsGroupHeartbeat request was rejected.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum StreamsError {
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    #[error(transparent)]
+    Topology(#[from] TopologyError),
+}
+
 impl GroupError {
     pub(crate) fn not_of_type(expected: GroupType) -> Self {
         match expected {
             GroupType::Consumer => Self::NotAConsumerGroup,
             GroupType::Share => Self::NotAShareGroup,
+            GroupType::Streams => Self::NotAStreamsGroup,
         }
     }
 }
@@ -354,6 +370,8 @@ impl Reply {
             Self::ListSharePartitions(_) => Self::ListSharePartitions(Err(error)),
             Self::ResetShareOffsets(_) => Self::ResetShareOffsets(Err(error)),
             Self::DeleteShareOffsets(_) => Self::DeleteShareOffsets(Err(error)),
+            Self::StreamsHeartbeat(_) => Self::StreamsHeartbeat(Err(error.into())),
+            Self::DescribeStreamsGroup(_) => Self::DescribeStreamsGroup(Err(error)),
         }
     }
 }

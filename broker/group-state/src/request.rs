@@ -11,6 +11,7 @@ use uuid::Uuid;
 use crate::config::GroupType;
 use crate::pattern::TopicSearch;
 use crate::reply::{GroupError, JoinReply, MemberLeaveResult, PartitionResult, Reply};
+use crate::streams_messages::StreamsHeartbeat;
 use crate::{Name, Partitions, TopicNames, TopicPartitions};
 
 /// The member epoch with which a consumer joins.
@@ -65,6 +66,11 @@ pub enum Request {
     ResetShareOffsets(ResetShareOffsets),
     /// DeleteShareGroupOffsets; the reply waits until the share coordinator has deleted the state.
     DeleteShareOffsets(DeleteShareOffsets),
+    /// StreamsGroupHeartbeat, with its group id; the reply waits until the group's changes are
+    /// replicated.
+    StreamsHeartbeat(Name, Box<StreamsHeartbeat>),
+    /// StreamsGroupDescribe, for one group.
+    DescribeStreamsGroup(Name),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -369,6 +375,8 @@ impl Request {
             Self::ListSharePartitions(_) => Reply::ListSharePartitions(Err(error)),
             Self::ResetShareOffsets(_) => Reply::ResetShareOffsets(Err(error)),
             Self::DeleteShareOffsets(_) => Reply::DeleteShareOffsets(Err(error)),
+            Self::StreamsHeartbeat(..) => Reply::StreamsHeartbeat(Err(error.into())),
+            Self::DescribeStreamsGroup(_) => Reply::DescribeStreamsGroup(Err(error)),
         }
     }
 
@@ -382,6 +390,7 @@ impl Request {
             | Self::ConsumerHeartbeat(ConsumerHeartbeat { group_id, member_id, .. }) => {
                 Some((group_id, Some(member_id)))
             }
+            Self::StreamsHeartbeat(group_id, it) => Some((group_id, Some(&it.member_id))),
             Self::Leave(leave) => Some((&leave.group_id, None)),
             _ => None,
         }
@@ -402,6 +411,7 @@ impl Request {
             // Existing members must be able to renew their sessions, and a consumer group has at
             // most one write in flight anyway.
             Self::ConsumerHeartbeat(heartbeat) => heartbeat.member_epoch == JOIN_EPOCH,
+            Self::StreamsHeartbeat(_, heartbeat) => heartbeat.member_epoch == JOIN_EPOCH,
             // LeaveGroup frees resources, so exempt it from the limit on writes in flight.
             Self::Leave(_)
             | Self::Heartbeat(_)
@@ -409,6 +419,7 @@ impl Request {
             | Self::DescribeGroups(_)
             | Self::DescribeConsumerGroups(_)
             | Self::DescribeShareGroups(_)
+            | Self::DescribeStreamsGroup(_)
             | Self::ListSharePartitions(_)
             | Self::ListGroups(_) => false,
         }

@@ -9,35 +9,33 @@
 //!
 //! | Subject | Modules |
 //! |---|---|
-//! | What is assigned | `task`, `topology` |
-//! | The target assignment | `assignor` |
-//! | Members | `messages`, `group`, `reconcile`, `endpoints` |
+//! | Members | `validation`, `group`, `reconcile`, `endpoints` |
 //! | The log | `change`, `state`, `records` |
 //!
-//! A [`StreamsGroup`] moves each member to its target with the member's own heartbeats.
+//! A [`StreamsGroup`] moves each member to its target with the member's own heartbeats. It has no
+//! timers and writes nothing: `consumer::streams` gives it those of a modern group.
 //!
 //! As in Kafka 4.4, source topics cannot be patterns, and a group's topology cannot change.
 
-mod assignor;
 mod change;
 mod endpoints;
 mod group;
-mod messages;
 mod reconcile;
 mod records;
 mod state;
-mod task;
-mod topology;
+mod validation;
 
 pub use crate::assignment::{MemberAssignment, ReconciliationState, TargetEpoch};
-pub use assignor::{AssignmentSpec, MemberSpec};
-pub use change::{CurrentTasks, Endpoint, GroupEpoch, Member, StreamsChange};
-pub use endpoints::{EndpointPartitions, Endpoints};
-pub use group::{StagedChange, StreamsContext, StreamsGroup};
-pub use messages::{Status, StreamsError, StreamsHeartbeat, StreamsHeartbeatReply};
-pub use state::StreamsGroupData;
-pub use task::{TaskId, TaskOffsets, TaskReplica, TaskRole, Tasks, by_subtopology};
-pub use topology::{
+pub use crate::reply::StreamsError;
+pub use crate::stream_task::{TaskId, TaskOffsets, TaskReplica, TaskRole, Tasks, by_subtopology};
+pub use crate::streams_messages::{
+    Endpoint, EndpointPartitions, Endpoints, Status, StreamsHeartbeat, StreamsHeartbeatReply,
+};
+pub use crate::task_assignor::{AssignmentSpec, MemberSpec};
+pub use crate::topology::{
     ConfiguredSubtopology, ConfiguredTopology, CopartitionGroup, INPUT_PARTITIONS_MAX,
     InternalTopic, NotReady, Subtopology, Topology, TopologyError,
 };
+pub use change::{CurrentTasks, GroupEpoch, Member, StreamsChange};
+pub use group::{StagedChange, StreamsContext, StreamsGroup};
+pub use state::StreamsGroupData;

@@ -4,6 +4,7 @@
 mod consumer;
 mod offsets;
 mod share;
+mod streams;
 mod transactions;
 
 use bytes::Bytes;
@@ -38,6 +39,7 @@ pub use offsets::{
 pub use share::{
     convert_share_heartbeat, described_share_group, error_fields, share_heartbeat_response,
 };
+pub use streams::{convert_streams_heartbeat, streams_heartbeat_response};
 pub use transactions::{convert_txn_offset_commit_request, txn_commit_offsets_response};
 
 /// The client that sent a request.
@@ -79,6 +81,7 @@ impl From<GroupError> for ErrorCode {
             GroupError::UnsupportedVersion => Self::UnsupportedVersion,
             GroupError::NotAConsumerGroup => Self::GroupIdNotFound,
             GroupError::NotAShareGroup => Self::GroupIdNotFound,
+            GroupError::NotAStreamsGroup => Self::GroupIdNotFound,
             GroupError::HasShareState => Self::CoordinatorLoadInProgress,
             GroupError::NotAClassicGroup => Self::GroupIdNotFound,
             GroupError::CannotUpgrade(_) => Self::GroupIdNotFound,
@@ -320,6 +323,7 @@ fn error_message(group_id: &str, error: GroupError) -> Str {
         GroupError::NotAClassicGroup => format!("Group {group_id} is not a classic group."),
         GroupError::NotAConsumerGroup => format!("Group {group_id} is not a consumer group."),
         GroupError::NotAShareGroup => format!("Group {group_id} is not a share group."),
+        GroupError::NotAStreamsGroup => format!("Group {group_id} is not a streams group."),
         _ => error.to_string(),
     })
 }

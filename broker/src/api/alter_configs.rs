@@ -115,6 +115,7 @@ async fn alter_resource_configs(
             }
             false => build_command(change, options, me)
                 .and_then(|it| validate_group_config(context, it))
+                .and_then(|it| validate_subscription(context, it))
                 .and_then(|it| validate_tiering(context, it))
                 .map(Some),
         })
@@ -162,6 +163,23 @@ fn validate_group_config(
         context.broker.share.limits().validate_change(changed).map_err(|it| invalid(&it))?;
         let dead_letters = changed(share_state::DEAD_LETTER_TOPIC).unwrap_or_default();
         context.broker.share.check_dead_letter_topic(dead_letters).map_err(|it| invalid(&it))?;
+    }
+    Ok(command)
+}
+
+/// Rejects a new `match` that no client could match. One that is already stored may stay.
+fn validate_subscription(
+    context: &RequestContext,
+    command: AlterConfigs,
+) -> Result<AlterConfigs, ApiError> {
+    if let ConfigResource::ClientMetrics(_) = command.resource {
+        let before =
+            context.broker.image().configs.get(&command.resource).cloned().unwrap_or_default();
+        let after = command.preview(&before).unwrap_or_default();
+        if let Some(list) = after.get("match").filter(|it| before.get("match") != Some(it)) {
+            client_metrics::validate_match(list)
+                .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        }
     }
     Ok(command)
 }

@@ -17,6 +17,9 @@ pub(super) async fn api_versions(
     if context.version >= 3 && !named.into_iter().all(|it| is_valid_software_field(it)) {
         return reject(ErrorCode::InvalidRequest);
     }
+    if context.version >= 3 {
+        context.caller.set_software(named);
+    }
     // KIP-1242: a client names the cluster and the broker that it expects, or neither.
     let options = &context.broker.options;
     match (request.cluster_id.as_deref(), request.node_id) {

@@ -39,6 +39,8 @@ pub struct ConnectionState {
     pub(super) share_sessions: ConnectionSessions,
     /// The client id of the first request.
     client_id: OnceLock<Str>,
+    /// The name and version of the client's library, from ApiVersions.
+    software: OnceLock<[Box<str>; 2]>,
     principal: OnceLock<Principal>,
     broker: OnceLock<BrokerId>,
     /// When the SASL session expires, on the monotonic clock.
@@ -59,6 +61,7 @@ impl ConnectionState {
             throttle: ConnectionThrottle::default(),
             share_sessions: ConnectionSessions::default(),
             client_id: OnceLock::new(),
+            software: OnceLock::new(),
             principal: OnceLock::new(),
             broker: OnceLock::new(),
             session_end_ms: AtomicI64::new(NEVER),
@@ -73,6 +76,15 @@ impl ConnectionState {
         let sent = &sent[..sent.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
         let first = self.client_id.get_or_init(|| Str::from(sent));
         if **first == *sent { first.clone() } else { Str::from(sent) }
+    }
+
+    pub(super) fn set_software(&self, name_and_version: [&Str; 2]) {
+        let kept = |it: &Str| it[..it.floor_char_boundary(CLIENT_ID_BYTES_MAX)].into();
+        self.software.get_or_init(|| name_and_version.map(kept));
+    }
+
+    pub(super) fn software(&self) -> [&str; 2] {
+        self.software.get().map_or(["unknown"; 2], |[name, version]| [name, version])
     }
 
     /// Makes the long-polling Fetch of a peer broker return when the connection next polls it.

@@ -63,6 +63,8 @@ mod sasl;
 mod scram_credentials;
 mod share;
 mod strays;
+mod streams_groups;
+mod telemetry;
 mod throttling;
 mod tier;
 mod topic_defaults;
@@ -252,6 +254,9 @@ impl UndecodedRequest {
             ApiKey::DescribeCluster => self.handle(describe_cluster::describe_cluster),
             ApiKey::WriteTxnMarkers => self.handle(write_txn_markers::write_txn_markers),
             ApiKey::DescribeProducers => self.handle(describe_producers::describe_producers),
+            ApiKey::GetTelemetrySubscriptions => self.handle(telemetry::get_subscriptions),
+            ApiKey::PushTelemetry => self.handle(telemetry::push),
+            ApiKey::JanusClientMetrics => self.handle(telemetry::list),
             ApiKey::JanusBackup => self.handle(backup::cut),
             ApiKey::JanusEventHistory => self.handle(event_history::read),
             ApiKey::JanusEvents => self.handle(events::read_controller_events),
@@ -264,6 +269,8 @@ impl UndecodedRequest {
             }
             ApiKey::ShareGroupHeartbeat => self.handle(share::groups::heartbeat),
             ApiKey::ShareGroupDescribe => self.handle(share::groups::describe),
+            ApiKey::StreamsGroupHeartbeat => self.handle(streams_groups::heartbeat),
+            ApiKey::StreamsGroupDescribe => self.handle(streams_groups::describe),
             ApiKey::ShareFetch => self.handle(share::delivery::fetch),
             ApiKey::ShareAcknowledge => self.handle(share::delivery::acknowledge),
             ApiKey::DescribeShareGroupOffsets => self.handle(share::offsets::describe),

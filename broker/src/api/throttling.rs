@@ -177,6 +177,7 @@ impl ThrottledResponse for ReadShareGroupStateSummaryResponse {}
 impl ThrottledResponse for SaslAuthenticateResponse {}
 impl ThrottledResponse for SaslHandshakeResponse {}
 impl ThrottledResponse for kafka::backup::BackupResponse {}
+impl ThrottledResponse for kafka::client_metrics::ClientMetricsResponse {}
 impl ThrottledResponse for kafka::event_history::EventHistoryResponse {}
 impl ThrottledResponse for kafka::events::EventsResponse {}
 impl ThrottledResponse for mirror_protocol::MirrorResponse {}
@@ -214,4 +215,6 @@ with_throttle_time! {
     TxnOffsetCommitResponse UnregisterBrokerResponse UpdateFeaturesResponse
     AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse DescribeShareGroupOffsetsResponse
     ShareAcknowledgeResponse ShareFetchResponse ShareGroupDescribeResponse ShareGroupHeartbeatResponse
+    StreamsGroupDescribeResponse StreamsGroupHeartbeatResponse
+    GetTelemetrySubscriptionsResponse PushTelemetryResponse
 }

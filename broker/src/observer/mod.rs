@@ -166,6 +166,7 @@ impl MonitoredServer for BrokerMonitoring {
             "Responses to clients that exceeded a quota",
             metrics.throttled_requests.get(),
         );
+        self.broker.pushed_metrics.write(page);
         self.write_groups(page);
         self.write_membership(page);
         share::write(page, &self.broker.share, &image);

@@ -27,6 +27,7 @@ use crate::metrics::Metrics;
 use crate::network::NetworkConfigManager;
 use crate::peer::{PeerOptions, PeerSecurity};
 use crate::producer_ids::ProducerIds;
+use crate::pushed_metrics::PushedMetrics;
 use crate::replica::{
     Cleaner, FetchSessions, FetcherOptions, FollowerFetchTimes, IsrManager, IsrOptions,
     LeaderSizeFetcher, LeadershipChange, Maintenance, MaintenanceOptions, Repairer, ReplicaManager,
@@ -203,6 +204,7 @@ pub(super) fn assemble(
         tiers,
         producer_ids,
         metrics,
+        pushed_metrics: PushedMetrics::new(&settings),
         condition_monitor: security.condition_monitor(),
         memory: MemoryLimiter::new(
             usize::try_from(settings.get(setting!("queued.max.request.bytes"))).ok(),

@@ -25,6 +25,7 @@ use security::Principal;
 use startup::EnabledMechanism;
 
 use crate::api::ConnectionState;
+use crate::blocking;
 use crate::broker::Broker;
 use crate::clock::now_ms;
 use crate::limits::{LOGIN_FRAME_BYTES, ORDINARY_REQUEST_ELEMENTS};
@@ -201,7 +202,11 @@ impl SaslSession {
     }
 
     fn handle_raw_token(&mut self, login: PendingLogin, token: &[u8]) -> SaslAction {
+        let is_gssapi =
+            matches!(&login, PendingLogin::Client(it, _) if it.mechanism == Mechanism::Gssapi);
         match self.step_sasl_exchange(login, token, true) {
+            // As in Kafka, the last token of GSSAPI has no response.
+            Ok(_) if is_gssapi && self.is_authenticated() => SaslAction::Respond(Chunks::default()),
             Ok(token) => {
                 let frame = [&(token.len() as u32).to_be_bytes()[..], &token].concat();
                 SaslAction::Respond(Bytes::from(frame).into())
@@ -255,7 +260,11 @@ impl SaslSession {
         };
         let lookup =
             |user: &str, mechanism| self.broker.image().scram_credential(user, mechanism).cloned();
-        let (login, challenge) = match exchange.step(token, now_ms(), lookup) {
+        let mut step = || exchange.step(token, now_ms(), lookup);
+        // The Kerberos library reads files.
+        let outcome =
+            if enabled.mechanism == Mechanism::Gssapi { blocking::in_place(step) } else { step() };
+        let (login, challenge) = match outcome {
             Ok(StepOutcome::Authenticated { user, response, expires_ms }) => {
                 return self.complete_user_login(&enabled, &user, expires_ms).map(|()| response);
             }
@@ -367,7 +376,7 @@ impl AuthenticationFailure {
             (Mechanism::Plain, Error::InvalidCredentials) => {
                 "Authentication failed: Invalid username or password".into()
             }
-            (_, Error::InvalidCredentials) => format!(
+            (_, Error::InvalidCredentials | Error::Kerberos(_)) => format!(
                 "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
             ),
             _ => format!("Authentication failed: {error}"),

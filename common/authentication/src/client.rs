@@ -31,9 +31,7 @@ impl ClientCredentials {
         let name = non_empty_property(properties, "sasl.mechanism")
             .or(non_empty_property(properties, "sasl.mechanisms"));
         let mechanism = name.unwrap_or("GSSAPI").parse::<Mechanism>();
-        let mechanism = mechanism.map_err(|error| {
-            ConfigError::new("sasl.mechanism", error, UnsupportedMechanism::SUGGESTION)
-        })?;
+        let mechanism = mechanism.map_err(unsupported)?;
         Self::new(mechanism, properties, &jaas::login_module_options(mechanism, properties, &[])?)
     }
 
@@ -43,6 +41,9 @@ impl ClientCredentials {
         properties: &Properties,
         options: &Properties,
     ) -> Result<Self, ConfigError> {
+        if mechanism == Mechanism::Gssapi {
+            return Err(unsupported(UnsupportedMechanism::gssapi()));
+        }
         if non_empty_property(options, "tokenauth")
             .is_some_and(|it| it.eq_ignore_ascii_case("true"))
         {
@@ -128,6 +129,10 @@ impl ClientCredentials {
             };
         Ok((Exchange(state), message.into()))
     }
+}
+
+fn unsupported(error: UnsupportedMechanism) -> ConfigError {
+    ConfigError::new("sasl.mechanism", error, UnsupportedMechanism::SUGGESTION)
 }
 
 impl fmt::Debug for ClientCredentials {

@@ -35,4 +35,8 @@ pub enum Error {
     UnknownKey,
     #[error("cannot obtain a token from sasl.oauthbearer.token.endpoint.url: {0}")]
     TokenEndpoint(String),
+    #[error("{0}")]
+    Kerberos(String),
+    #[error("no rule of sasl.kerberos.principal.to.local.rules gives {0} a user name")]
+    UnmappedPrincipal(String),
 }

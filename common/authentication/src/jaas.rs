@@ -15,6 +15,11 @@ pub(crate) const KEY: &str = "sasl.jaas.config";
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 const OAUTH: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+/// The JDK's module, and IBM's.
+const KERBEROS: [&str; 2] = [
+    "com.sun.security.auth.module.Krb5LoginModule",
+    "com.ibm.security.auth.module.Krb5LoginModule",
+];
 const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
 
 /// One login module and its options.
@@ -48,10 +53,12 @@ impl LoginModuleEntry {
             Mechanism::Plain => PLAIN,
             Mechanism::ScramSha256 | Mechanism::ScramSha512 => SCRAM,
             Mechanism::OAuthBearer => OAUTH,
+            Mechanism::Gssapi => return KERBEROS.contains(&self.class.as_str()),
         };
         self.class == class
     }
 
+    /// Rejects a module that has no client in Janus.
     pub fn check_class_supported(&self) -> Result<(), ConfigError> {
         if [PLAIN, SCRAM, OAUTH, DIGEST].contains(&self.class.as_str()) {
             return Ok(());
@@ -78,9 +85,13 @@ pub fn login_module_options(
         let entry = parse_entry(text).map_err(|error| {
             ConfigError::new(KEY, error, "write CLASS required KEY=\"VALUE\" ...;")
         })?;
-        return entry.check_class_supported().map(|()| entry.options);
+        if !entry.is_for_mechanism(mechanism) {
+            entry.check_class_supported()?;
+        }
+        return Ok(entry.options);
     }
-    section.iter().try_for_each(LoginModuleEntry::check_class_supported)?;
+    let mut others = section.iter().filter(|entry| !entry.is_for_mechanism(Mechanism::Gssapi));
+    others.try_for_each(LoginModuleEntry::check_class_supported)?;
     // Iterate in reverse, so that the first entry's options overwrite those of later ones.
     let entries = section.iter().rev().filter(|entry| entry.is_for_mechanism(mechanism));
     Ok(entries.flat_map(|entry| entry.options.clone()).collect())

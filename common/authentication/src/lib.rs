@@ -1,12 +1,14 @@
 //! SASL mechanisms, JAAS configuration and principal mapping rules.
 //!
 //! `client` and `server` are the two ends of a SASL exchange; `scram` and `oauth` hold what they share.
-//! Nothing here opens a file or socket or reads a clock. GSSAPI and delegation tokens are not supported.
+//! Nothing here opens a file or socket or reads a clock. Only servers have GSSAPI (`kerberos`).
 
 pub mod client;
 mod error;
 pub mod jaas;
 mod jwk;
+pub mod kerberos;
+mod kerberos_names;
 mod mapping;
 mod mechanism;
 pub mod oauth;

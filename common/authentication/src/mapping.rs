@@ -1,6 +1,6 @@
 //! `ssl.principal.mapping.rules`: from a certificate's distinguished name to a user name.
 
-use fancy_regex::{Regex, RegexBuilder};
+use fancy_regex::{Captures, Regex, RegexBuilder};
 
 use crate::ConfigError;
 
@@ -60,26 +60,7 @@ impl MappingRules {
             // Reject the client if the regex exceeds its backtracking limit, rather than trying a
             // later rule.
             let Some(captures) = pattern.captures(name).ok()? else { continue };
-            let (mut user, mut rest) = (String::new(), replacement.chars());
-            while let Some(character) = rest.next() {
-                let text = rest.as_str();
-                if character == '\\' {
-                    user.extend(rest.next());
-                } else if character != '$' {
-                    user.push(character);
-                } else if let Some((group, after)) =
-                    text.strip_prefix('{').and_then(|it| it.split_once('}'))
-                {
-                    user.extend(captures.name(group).map(|it| it.as_str()));
-                    rest = after.chars();
-                } else if let Some((group, after)) = group_number(text, pattern.captures_len()) {
-                    user.extend(captures.get(group).map(|it| it.as_str()));
-                    rest = after.chars();
-                } else {
-                    user.push('$');
-                }
-            }
-            return Some(case(&user));
+            return Some(case(&expand_replacement(replacement, &captures)));
         }
         None
     }
@@ -90,13 +71,38 @@ impl Rule {
         (pattern, replacement): (&str, &str),
         case: fn(&str) -> String,
     ) -> Result<Self, ConfigError> {
-        let compiled = RegexBuilder::new(&format!(r"\A(?:{pattern})\z"))
-            .backtrack_limit(BACKTRACK_STEPS_MAX)
-            .build();
-        let compiled = compiled
+        let compiled = compile(&format!(r"\A(?:{pattern})\z"))
             .map_err(|error| invalid_rule_error(format!("invalid pattern '{pattern}': {error}")))?;
         Ok(Self::Replace { pattern: Box::new(compiled), replacement: replacement.into(), case })
     }
+}
+
+pub(crate) fn compile(pattern: &str) -> Result<Regex, fancy_regex::Error> {
+    RegexBuilder::new(pattern).backtrack_limit(BACKTRACK_STEPS_MAX).build()
+}
+
+/// Fills in the groups of a match, with the syntax of Java's replacements.
+pub(crate) fn expand_replacement(replacement: &str, captures: &Captures<'_, str>) -> String {
+    let (mut user, mut rest) = (String::new(), replacement.chars());
+    while let Some(character) = rest.next() {
+        let text = rest.as_str();
+        if character == '\\' {
+            user.extend(rest.next());
+        } else if character != '$' {
+            user.push(character);
+        } else if let Some((group, after)) =
+            text.strip_prefix('{').and_then(|it| it.split_once('}'))
+        {
+            user.extend(captures.name(group).map(|it| it.as_str()));
+            rest = after.chars();
+        } else if let Some((group, after)) = group_number(text, captures.len()) {
+            user.extend(captures.get(group).map(|it| it.as_str()));
+            rest = after.chars();
+        } else {
+            user.push('$');
+        }
+    }
+    user
 }
 
 /// Parses the number after `$` in a replacement, and also returns the remaining text. As in Java,

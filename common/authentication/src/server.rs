@@ -9,7 +9,7 @@ use security::{ScramCredential, ScramMechanism};
 
 use crate::oauth::Validator;
 use crate::scram::{self, ScramServer};
-use crate::{ConfigError, Error, Mechanism, Properties, jaas};
+use crate::{ConfigError, Error, Mechanism, Properties, jaas, kerberos};
 
 /// The message that tells an OAUTHBEARER client that its token was rejected.
 pub const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
@@ -22,10 +22,12 @@ pub enum Verifier {
     Plain(Arc<BTreeMap<String, Digest>>),
     Scram(ScramMechanism),
     OAuthBearer(Arc<Validator>),
+    Kerberos(Arc<kerberos::Validator>),
 }
 
 impl Verifier {
-    /// Creates a verifier from the listener's properties and the `options` of its JAAS entry.
+    /// Creates a verifier from the listener's properties and the `options` of its JAAS entry. For
+    /// GSSAPI it accepts no ticket, because the caller must load the keytab.
     pub fn new(
         mechanism: Mechanism,
         properties: &Properties,
@@ -36,6 +38,15 @@ impl Verifier {
             Mechanism::ScramSha512 => Self::Scram(ScramMechanism::Sha512),
             Mechanism::OAuthBearer => {
                 Self::OAuthBearer(Arc::new(Validator::new(properties, options)?))
+            }
+            Mechanism::Gssapi => {
+                let rules =
+                    properties.get(kerberos::NameRules::KEY).map_or("DEFAULT", String::as_str);
+                Self::Kerberos(Arc::new(kerberos::Validator {
+                    acceptor: None,
+                    rules: kerberos::NameRules::parse(rules)?,
+                    default_realm: String::new(),
+                }))
             }
             Mechanism::Plain => {
                 let users = options.iter().filter_map(|(key, password)| {
@@ -71,6 +82,7 @@ pub struct Exchange(ExchangeState);
 enum ExchangeState {
     Started(Verifier),
     Challenged(Box<ScramServer>),
+    Kerberos(Box<kerberos::Login>),
     Ended,
 }
 
@@ -94,26 +106,46 @@ impl Exchange {
         lookup: impl FnOnce(&str, ScramMechanism) -> Option<ScramCredential>,
     ) -> Result<StepOutcome, Error> {
         let state = std::mem::replace(&mut self.0, ExchangeState::Ended);
-        let message = str::from_utf8(message).map_err(|_| Error::Malformed)?;
+        let text = str::from_utf8(message).map_err(|_| Error::Malformed);
         match state {
-            ExchangeState::Started(Verifier::Plain(users)) => authenticate_plain(&users, message),
+            ExchangeState::Started(Verifier::Kerberos(validator)) => {
+                self.step_kerberos(kerberos::Login::new(validator)?, message)
+            }
+            ExchangeState::Kerberos(login) => self.step_kerberos(*login, message),
+            ExchangeState::Started(Verifier::Plain(users)) => authenticate_plain(&users, text?),
             ExchangeState::Started(Verifier::OAuthBearer(validator)) => {
-                authenticate_bearer(&validator, message, now_ms)
+                authenticate_bearer(&validator, text?, now_ms)
             }
             ExchangeState::Started(Verifier::Scram(mechanism)) => {
                 let (challenge, response) =
-                    ScramServer::new(mechanism, message, &scram::random_nonce(), |user| {
+                    ScramServer::new(mechanism, text?, &scram::random_nonce(), |user| {
                         lookup(user, mechanism)
                     })?;
                 self.0 = ExchangeState::Challenged(Box::new(challenge));
                 Ok(StepOutcome::Challenge(response.into()))
             }
             ExchangeState::Challenged(challenge) => {
-                let response = challenge.verify(message)?.into();
+                let response = challenge.verify(text?)?.into();
                 Ok(StepOutcome::Authenticated { user: challenge.user, response, expires_ms: None })
             }
             ExchangeState::Ended => Err(Error::Malformed),
         }
+    }
+
+    fn step_kerberos(
+        &mut self,
+        login: kerberos::Login,
+        message: &[u8],
+    ) -> Result<StepOutcome, Error> {
+        Ok(match login.step(message)? {
+            kerberos::Step::Challenge(login, challenge) => {
+                self.0 = ExchangeState::Kerberos(login);
+                StepOutcome::Challenge(challenge)
+            }
+            kerberos::Step::User(user) => {
+                StepOutcome::Authenticated { user, response: Vec::new(), expires_ms: None }
+            }
+        })
     }
 }
 

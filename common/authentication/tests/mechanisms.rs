@@ -55,7 +55,7 @@ fn log_in(
 
 #[test]
 fn only_valid_credentials_log_in() {
-    for mechanism in Mechanism::ALL {
+    for mechanism in Mechanism::WITH_CLIENT {
         assert_eq!(log_in(mechanism, "right", 0, |_| {}).unwrap(), USER);
         let expected = if mechanism == Mechanism::OAuthBearer {
             Error::InvalidToken("it has expired")

@@ -31,8 +31,8 @@ const SECURITY_KEY_PREFIXES: [&str; 12] = [
 const CLIENT_AUTH: &str = "ssl.client.auth";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 
-const MECHANISM_SUFFIXES: [&str; 5] =
-    ["", ".plain", ".scram-sha-256", ".scram-sha-512", ".oauthbearer"];
+const MECHANISM_SUFFIXES: [&str; 6] =
+    ["", ".plain", ".scram-sha-256", ".scram-sha-512", ".oauthbearer", ".gssapi"];
 
 impl Settings {
     /// Validates a broker's dynamic `listener.name.*` configs with the same checks as for static

@@ -131,6 +131,10 @@ mutants! {
     AssignBeforeRevocation = "assign-before-revocation",
     /// A consumer group accepts an offset commit from a member that was fenced or has left.
     AcceptFencedCommit = "accept-fenced-commit",
+    /// A streams group assigns a task before its previous owner has revoked it.
+    AssignTaskBeforeRevocation = "assign-task-before-revocation",
+    /// A streams group accepts an offset commit from a member that has lost the task.
+    AcceptFormerTaskOwner = "accept-former-task-owner",
     /// A consumer group does not rebalance when a subscribed topic gains partitions.
     MissNewPartition = "miss-new-partition",
     /// A follower serves consumers records above its high watermark.

@@ -1,7 +1,7 @@
 //! Asks the kernel whether a range of a file is in the page cache, without reading it, and has it
 //! write the page cache to the disk.
 //!
-//! This is the only `unsafe` code in the servers. It passes the kernel buffers that it owns, and
+//! Apart from `gssapi`, this is the only `unsafe` code in the servers. It passes the kernel buffers that it owns, and
 //! never dereferences a mapping.
 
 use std::fs::File;

@@ -5,8 +5,8 @@ usage: from_json.py KAFKA_LIBS
 
 KAFKA_LIBS is the `libs` folder of a Kafka distribution. The definitions are facts about the wire
 (names, types, versions, defaults); Kafka's descriptions and comments stay behind. Every API that a
-broker shares with clients and admin tools is taken; the RPCs between brokers and controllers, and
-those of streams groups, are not. README.md says how the files read.
+broker shares with clients and admin tools is taken; the RPCs between brokers and controllers are
+not. README.md says how the files read.
 """
 
 import json
@@ -18,7 +18,8 @@ import zipfile
 SCHEMAS = pathlib.Path(__file__).parent
 INTERNAL = {4, 5, 6, 7, 52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73}
 SHARE_GROUPS = {76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92}
-KEYS = (set(range(0, 76)) - INTERNAL) | SHARE_GROUPS
+STREAMS_GROUPS = {88, 89}
+KEYS = (set(range(0, 76)) - INTERNAL) | SHARE_GROUPS | STREAMS_GROUPS
 CONSUMER_OFFSETS = [
     "LegacyOffsetCommitKey",
     "LegacyOffsetCommitValue",

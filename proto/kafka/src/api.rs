@@ -142,6 +142,7 @@ api_keys! {
     32003 JanusBackup i16::MAX;
     32004 JanusMirror i16::MAX;
     32005 JanusTier i16::MAX;
+    32006 JanusClientMetrics i16::MAX;
 }
 
 impl ApiKey {
@@ -156,6 +157,7 @@ impl ApiKey {
                 | Self::JanusBackup
                 | Self::JanusMirror
                 | Self::JanusTier
+                | Self::JanusClientMetrics
         )
     }
 

@@ -15,7 +15,7 @@
 //! then.
 //!
 //! What this crate does not do: it neither looks into record batches nor opens sockets, and it has
-//! no RPCs of streams groups or controllers. Unknown tagged fields are not kept.
+//! no RPCs of controllers. Unknown tagged fields are not kept.
 
 mod json;
 pub mod messages;
@@ -23,6 +23,7 @@ pub mod messages;
 mod api;
 pub mod backup;
 mod chunks;
+pub mod client_metrics;
 mod decoder;
 mod encoder;
 mod error_code;

@@ -3,13 +3,15 @@ import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.UncheckedIOException;
 import java.util.Properties;
 import org.apache.kafka.common.serialization.Serdes;
+import org.apache.kafka.streams.CloseOptions;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.StreamsConfig;
 
 /**
  * Counts the clicks on each product, through a repartition topic and a state store. It emits every update, so the
- * committed output for a product must be 1, 2, 3 and so on. Arguments: bootstrap servers and state directory.
+ * committed output for a product must be 1, 2, 3 and so on. Arguments: bootstrap servers, state directory, and
+ * any further KEY=VALUE settings. SIGTERM makes it leave its group.
  */
 public final class ProductViews {
     private static final ObjectMapper JSON = new ObjectMapper();
@@ -29,6 +31,10 @@ public final class ProductViews {
         properties.put(StreamsConfig.DEFAULT_KEY_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
         properties.put(StreamsConfig.DEFAULT_VALUE_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
         properties.put(StreamsConfig.consumerPrefix("session.timeout.ms"), 15_000);
+        for (int index = 2; index < arguments.length; index++) {
+            String[] setting = arguments[index].split("=", 2);
+            properties.put(setting[0], setting[1]);
+        }
 
         var builder = new StreamsBuilder();
         builder.<String, String>stream("cliques_do_site")
@@ -37,7 +43,10 @@ public final class ProductViews {
                 .toStream()
                 .mapValues((name, views) -> JSON.createObjectNode().put("product", name).put("views", views).toString())
                 .to("product_views");
-        new KafkaStreams(builder.build(), properties).start();
+        var streams = new KafkaStreams(builder.build(), properties);
+        var leaving = CloseOptions.groupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP);
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> streams.close(leaving)));
+        streams.start();
     }
 
     private static String product(String click) {

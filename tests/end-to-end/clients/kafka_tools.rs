@@ -331,15 +331,21 @@ pub(crate) fn kafka_features_sees_fixed_levels(cluster: &Cluster) {
     let features = |words: &str| run_tool(cluster, "kafka-features", words);
     assert_contains_all(
         &features("describe"),
-        &["metadata.version", "share.version", "eligible.leader.replicas.version"],
+        &[
+            "metadata.version",
+            "share.version",
+            "streams.version",
+            "eligible.leader.replicas.version",
+        ],
     );
     features("upgrade --feature metadata.version=30 --feature group.version=1");
     let rejected = cluster.kafka_tool("kafka-features", "upgrade --release-version 4.3").run();
     assert!(!rejected.status.success(), "{rejected}");
     assert_contains_all(
         &rejected.to_string(),
-        &["Janus has no streams groups", "janus features finalize"],
+        &["kraft.version is fixed", "janus features finalize"],
     );
+    assert!(!rejected.to_string().contains("streams.version is fixed"), "{rejected}");
 }
 
 pub(crate) fn kafka_configs_changes_log_levels(cluster: &Cluster) {

@@ -59,6 +59,11 @@ fn metrics_endpoints(cluster: &Cluster) -> Vec<(String, String)> {
     [named("broker"), named("controller")].concat()
 }
 
+/// The samples of all servers, from pages that Prometheus would accept.
+pub(super) fn all_samples(cluster: &Cluster) -> Vec<(String, f64)> {
+    scrape(cluster).into_iter().flat_map(|it| it.samples).collect()
+}
+
 fn scrape(cluster: &Cluster) -> Vec<Scrape> {
     let scraped = metrics_endpoints(cluster).into_iter().map(|(server, endpoint)| {
         let (status, text) = get(&endpoint, "/metrics");

@@ -2,6 +2,7 @@
 
 mod administration;
 pub(crate) mod backups;
+mod client_metrics;
 mod configuration;
 mod health;
 mod machines;

@@ -10,4 +10,5 @@ mod propagation;
 pub(crate) mod response_fields;
 mod share_groups;
 mod share_sessions;
+mod streams_groups;
 mod zero_copy;

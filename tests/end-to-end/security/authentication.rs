@@ -30,6 +30,17 @@ fn java_clients_log_in_with_each_mechanism_and_reauthenticate() {
 }
 
 #[test]
+fn java_and_kcat_log_in_with_kerberos_while_keytabs_and_rules_change() {
+    run_python_scenario("kerberos", quick_or_soak(1, 2));
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_kerberos_login_needs_no_system_call_that_the_unit_forbids() {
+    run_python_scenario("kerberos_system_calls", 1);
+}
+
+#[test]
 fn wrong_expired_and_replayed_credentials_are_rejected() {
     run_python_scenario("credentials", quick_or_soak(1, 2));
 }

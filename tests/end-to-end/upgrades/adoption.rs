@@ -174,9 +174,7 @@ fn a_failed_adoption_from_kraft_leaves_the_node_to_kafka() {
 fn a_blocked_adoption_from_kraft_changes_nothing() {
     let node = Node::new();
     let plan = node.adopt_command("plan").run_successfully();
-    for expected in
-        ["group.protocol=streams", "until the first Janus broker starts", "with 1 topic"]
-    {
+    for expected in ["until the first Janus broker starts", "with 1 topic"] {
         assert!(plan.contains(expected), "{plan}");
     }
     assert_blocked(node.prepare_command(1), "the ID of a broker");

@@ -8,9 +8,11 @@ mod framing;
 mod groups;
 mod jaas;
 mod jwks;
+mod kerberos_names;
 mod kraft_log;
 mod properties;
 mod providers;
+mod pushed_metrics;
 mod requests;
 mod sasl;
 mod shard;
@@ -30,7 +32,7 @@ pub struct FuzzTarget {
     heap_bytes: u64,
 }
 
-pub static TARGETS: [FuzzTarget; 11] = [
+pub static TARGETS: [FuzzTarget; 13] = [
     FuzzTarget {
         name: "requests",
         seeds: requests::seeds,
@@ -63,6 +65,18 @@ pub static TARGETS: [FuzzTarget; 11] = [
         seeds: providers::seeds,
         parse: providers::fuzz,
         heap_bytes: MIB,
+    },
+    FuzzTarget {
+        name: "kerberos-names",
+        seeds: kerberos_names::seeds,
+        parse: kerberos_names::fuzz,
+        heap_bytes: 64 * MIB,
+    },
+    FuzzTarget {
+        name: "client-metrics",
+        seeds: pushed_metrics::seeds,
+        parse: pushed_metrics::fuzz,
+        heap_bytes: 32 * MIB,
     },
     FuzzTarget { name: "jwks", seeds: jwks::seeds, parse: jwks::fuzz, heap_bytes: MIB },
     FuzzTarget { name: "jaas", seeds: jaas::seeds, parse: jaas::fuzz, heap_bytes: MIB },

@@ -35,6 +35,7 @@ pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
                 $($request::API_KEY => round_trip_request_and_response::<$request>(body, api_version),)*
                 _ if api_key == ApiKey::JanusStrays => round_trip_request_and_response::<StraysRequest>(body, api_version),
                 _ if api_key == ApiKey::JanusEventHistory => round_trip_request_and_response::<kafka::event_history::EventHistoryRequest>(body, api_version),
+                _ if api_key == ApiKey::JanusClientMetrics => round_trip_request_and_response::<kafka::client_metrics::ClientMetricsRequest>(body, api_version),
                 _ if api_key == ApiKey::JanusBackup => round_trip_request_and_response::<kafka::backup::BackupRequest>(body, api_version),
                 _ if api_key == ApiKey::JanusEvents => round_trip_request_and_response::<kafka::events::EventsRequest>(body, api_version),
                 _ if api_key == ApiKey::JanusMirror => round_trip_request_and_response::<mirror_protocol::MirrorRequest>(body, api_version),

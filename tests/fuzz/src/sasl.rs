@@ -32,7 +32,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 
 pub(crate) fn fuzz(input: &[u8]) -> Option<()> {
     let messages = framing::split(input);
-    let results = Mechanism::ALL.map(|mechanism| run_server_exchange(mechanism, &messages));
+    let results = Mechanism::WITH_CLIENT.map(|mechanism| run_server_exchange(mechanism, &messages));
     let others = [
         run_server_exchange(Mechanism::OAuthBearer, &[bearer_token(input).into()]),
         run_scram_client_exchange(&messages),

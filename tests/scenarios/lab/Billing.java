@@ -4,7 +4,7 @@ import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.StreamsConfig;
 
-/** Bills orders with Kafka Streams. The argument is the processing guarantee. */
+/** Bills orders with Kafka Streams. The arguments are the processing guarantee and the group protocol. */
 public final class Billing {
     private Billing() {}
 
@@ -15,6 +15,7 @@ public final class Billing {
         properties.put(StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, System.getenv("BOOTSTRAP_SERVERS"));
         properties.put(StreamsConfig.STATE_DIR_CONFIG, System.getenv("JANUS_LAB_DIR") + "/state-" + instance);
         properties.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, arguments[0]);
+        properties.put(StreamsConfig.GROUP_PROTOCOL_CONFIG, arguments[1]);
         properties.put(StreamsConfig.DEFAULT_KEY_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
         properties.put(StreamsConfig.DEFAULT_VALUE_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
 

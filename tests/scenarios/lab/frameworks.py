@@ -22,10 +22,10 @@ def python(program: str, mode: str) -> list:
     return [location("FRAMEWORKS_HOME") / "bin/python", "-B", HERE / program, mode]
 
 
-def java(root: Path, mode: str) -> list:
+def java(root: Path, mode: str, protocol: str = "classic") -> list:
     libraries = location("STREAMS_LIBS") / "*"
     run("javac", "-proc:none", "-d", root, "-cp", libraries, HERE / "Billing.java")
-    return [*JAVA, "-cp", f"{root}:{libraries}", "Billing", mode]
+    return [*JAVA, "-cp", f"{root}:{libraries}", "Billing", mode, protocol]
 
 
 def quix_default(root: Path) -> str:
@@ -51,3 +51,7 @@ def streams_at_least_once(root: Path) -> str:
 
 def streams_exactly_once(root: Path) -> str:
     return expect(root, java(root, "exactly_once_v2"), "exactly once")
+
+
+def streams_group(root: Path) -> str:
+    return expect(root, java(root, "exactly_once_v2", "streams"), "exactly once")

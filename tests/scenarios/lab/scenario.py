@@ -29,6 +29,7 @@ SCENARIOS = {
         frameworks.faststream_corrected,
         frameworks.streams_at_least_once,
         frameworks.streams_exactly_once,
+        frameworks.streams_group,
     )
 }
 SEEDS = range(1, 61)

@@ -6,6 +6,7 @@ import tempfile
 from pathlib import Path
 
 from budgets import budgets, budgets_of_every_api
+from kerberized import kerberos, kerberos_system_calls
 from libraries import franz_go, java, native
 from migration import migrate
 from pki import PASSWORD
@@ -15,7 +16,7 @@ from revocation import revocation
 from servers import ManualCluster
 
 SCENARIOS = {it.__name__: it for it in (native, java, franz_go, credentials, stalled, dynamic, migrate)}
-SCENARIOS |= {it.__name__: it for it in (revocation, budgets, budgets_of_every_api)}
+SCENARIOS |= {it.__name__: it for it in (revocation, budgets, budgets_of_every_api, kerberos, kerberos_system_calls)}
 
 
 def main(name: str, mode: str) -> None:

@@ -93,10 +93,13 @@ class Server:
     def wait(self) -> None:
         eventually(f"{self.name} to be ready", lambda: self.get("readyz"))
 
-    def restart(self, changes: dict[str, str]) -> None:
+    def stop(self) -> None:
         assert self.process
         self.process.terminate()
         assert self.process.wait(60) == 0
+
+    def restart(self, changes: dict[str, str]) -> None:
+        self.stop()
         self.settings |= changes
         self.start()
         self.wait()

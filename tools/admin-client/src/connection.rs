@@ -31,6 +31,8 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 const MIRROR_LEVEL: i16 = 5;
 /// The same for JanusTier.
 const TIER_LEVEL: i16 = 6;
+/// The `janus.version` that a broker must support to serve JanusClientMetrics.
+const CLIENT_METRICS_LEVEL: i16 = 6;
 
 /// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
@@ -172,9 +174,11 @@ impl Connection {
             connection.versions.insert(kafka::ApiKey::JanusEvents.code(), (0, 0));
             connection.versions.insert(kafka::ApiKey::JanusEventHistory.code(), (0, 0));
         }
-        for (api, level) in
-            [(kafka::ApiKey::JanusMirror, MIRROR_LEVEL), (kafka::ApiKey::JanusTier, TIER_LEVEL)]
-        {
+        for (api, level) in [
+            (kafka::ApiKey::JanusMirror, MIRROR_LEVEL),
+            (kafka::ApiKey::JanusTier, TIER_LEVEL),
+            (kafka::ApiKey::JanusClientMetrics, CLIENT_METRICS_LEVEL),
+        ] {
             let mut features = served.supported_features.iter();
             if features.any(|it| &*it.name == "janus.version" && it.max_version >= level) {
                 connection.versions.insert(api.code(), (0, 0));

@@ -1,6 +1,7 @@
 //! Groups of all types: members, committed offsets, lag, and offset resets.
 
 mod share;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +22,7 @@ use kafka::{Data, ErrorCode};
 use serde::Serialize;
 
 pub use self::share::{SHARE, SharePosition};
+pub use self::streams::{STREAMS, StreamTasks};
 use crate::Destination::GroupCoordinator;
 use crate::outcomes::{require_count, require_each};
 use crate::routing::fail_if_retriable;
@@ -36,7 +38,7 @@ pub struct Group {
     pub group: String,
     /// The group state, such as `Stable`.
     pub state: String,
-    /// The group type: `classic`, `consumer` or `share`.
+    /// The group type: `classic`, `consumer`, `share` or `streams`.
     #[serde(rename = "type")]
     pub group_type: &'static str,
     /// The partition assignor.
@@ -66,6 +68,9 @@ pub struct Member {
     /// The member's progress toward its target assignment. `None` in a classic group.
     #[serde(flatten)]
     pub reconciliation: Option<Reconciliation>,
+    /// Only in a streams group.
+    #[serde(flatten)]
+    pub tasks: Option<StreamTasks>,
 }
 
 /// How far a member has converged to the assignment that the coordinator computed (KIP-848).
@@ -191,8 +196,11 @@ impl Client {
 
     /// Describes a group of the types that DescribeGroups does not find.
     async fn describe_modern_group(&mut self, group: &str) -> Result<Option<Group>> {
-        match self.describe_consumer_group(group).await? {
-            None => self.describe_share_group(group).await,
+        if let found @ Some(_) = self.describe_consumer_group(group).await? {
+            return Ok(found);
+        }
+        match self.describe_share_group(group).await? {
+            None => self.describe_streams_group(group).await,
             found => Ok(found),
         }
     }
@@ -204,26 +212,13 @@ impl Client {
             ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
         let code =
             |it: &ConsumerGroupDescribeResponse| it.groups.first().map_or(0, |it| it.error_code);
-        let RoutedResponse { broker: coordinator, response, .. } = match self
-            .call_with_retries(GroupCoordinator(group), &request, code)
-            .await
-        {
-            Err(error) if matches!(error.downcast_ref(), Some(ClientError::Unsupported { .. })) => {
-                return Ok(None);
-            }
-            routed => routed?,
-        };
-        let found = response
-            .groups
-            .into_iter()
-            .next()
-            .context("the response does not include the group")?;
-        if let ErrorCode::GroupIdNotFound
-        | ErrorCode::UnsupportedVersion
-        | ErrorCode::InvalidGroupId = found.error_code.into()
-        {
+        let routed = self.call_with_retries(GroupCoordinator(group), &request, code).await;
+        let Some(RoutedResponse { broker: coordinator, response, .. }) =
+            found_unless_other_type(routed, code)?
+        else {
             return Ok(None);
-        }
+        };
+        let found = response.groups.first().context("the response does not include the group")?;
         check_error_code(
             format!("cannot describe group '{group}'"),
             found.error_code,
@@ -250,6 +245,7 @@ impl Client {
                 epoch: member.member_epoch,
                 target_partitions: names(&member.target_assignment.topic_partitions),
             }),
+            tasks: None,
         });
         Ok(Some(Group {
             group: group.to_owned(),
@@ -285,6 +281,7 @@ impl Client {
             partitions: decode_assignment(member.member_assignment.clone()),
             instance_id: member.group_instance_id.as_deref().map(str::to_owned),
             reconciliation: None,
+            tasks: None,
         });
         Ok(Group {
             group: group.to_owned(),
@@ -434,10 +431,9 @@ impl Client {
 
     /// Removes all members of a group, as the expiry of their sessions would.
     pub async fn remove_group_members(&mut self, group: &str) -> Result<()> {
-        if let Some(described) = self.describe_share_group(group).await? {
-            return self.remove_share_members(&described).await;
-        }
-        let described = match self.describe_consumer_group(group).await? {
+        let described = match self.describe_modern_group(group).await? {
+            Some(it) if it.group_type == SHARE => return self.remove_share_members(&it).await,
+            Some(it) if it.group_type == STREAMS => return self.remove_streams_members(&it).await,
             Some(described) => described,
             None => self.describe_classic_group(group).await?,
         };
@@ -479,6 +475,25 @@ impl Client {
         }
         check_error_code(format!("cannot delete group '{group}'"), result.error_code, None)
     }
+}
+
+/// The response to a request that describes one type of group. `None` if the group has another type,
+/// or the cluster lacks this one.
+fn found_unless_other_type<R>(
+    routed: Result<RoutedResponse<R>>,
+    code: impl Fn(&R) -> i16,
+) -> Result<Option<RoutedResponse<R>>> {
+    let routed = match routed {
+        Err(error) if matches!(error.downcast_ref(), Some(ClientError::Unsupported { .. })) => {
+            return Ok(None);
+        }
+        routed => routed?,
+    };
+    let is_other = matches!(
+        code(&routed.response).into(),
+        ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion | ErrorCode::InvalidGroupId
+    );
+    Ok((!is_other).then_some(routed))
 }
 
 /// Decodes a member's assignment. Empty if it does not use the consumer protocol.

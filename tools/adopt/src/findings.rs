@@ -4,7 +4,9 @@
 use std::path::Path;
 
 use config::{KeySupport, known_key, topic_key, validate_broker_config, validate_topic_config};
-use metadata::features::{GROUP_VERSION, METADATA_VERSION, TRANSACTION_VERSION, level_of};
+use metadata::features::{
+    GROUP_VERSION, METADATA_VERSION, STREAMS_VERSION, TRANSACTION_VERSION, level_of,
+};
 use metadata::{ClusterImage, ConfigResource, Partition};
 use metadata_kraft::KraftMetadata;
 use metadata_zookeeper::KafkaMigrationReport;
@@ -12,7 +14,6 @@ use partition_log::{PartitionDirectoryKind, checkpoint, find_legacy_segment};
 use security::{AclBinding, Operation, Permission, ResourceType};
 use util::words::plain_count_with_noun;
 
-use crate::groups::UnsupportedGroups;
 use crate::translation::{KafkaFlavor, Properties, TranslatedConfig};
 
 #[derive(Debug, Default)]
@@ -106,13 +107,6 @@ impl Findings {
                     .into(),
             );
         }
-        if source == KafkaFlavor::Kraft4 {
-            self.warnings.push(
-                "group.protocol=streams is not supported; each broker's plan names the groups \
-                 that it stores"
-                    .into(),
-            );
-        }
         let lost = match source {
             KafkaFlavor::ZooKeeper => "JMX and metric reporters",
             KafkaFlavor::Kraft3 | KafkaFlavor::Kraft4 => {
@@ -131,14 +125,6 @@ impl Findings {
             );
         }
         self.check_metadata_for_janus(image, &metadata.unsupported, has_authorizer);
-    }
-
-    pub(crate) fn check_groups(&mut self, groups: &UnsupportedGroups) {
-        self.warnings.extend(groups.streams.iter().map(|name| {
-            format!(
-                "the streams group {name:?} keeps its offsets, but needs group.protocol=classic"
-            )
-        }));
     }
 
     /// Blocks the migration if any replica is out of sync. Call this only for a running cluster,
@@ -299,6 +285,13 @@ impl Findings {
                     .into(),
             );
         }
+        if level(STREAMS_VERSION) > 0 {
+            self.warnings.push(
+                "Kafka 3.9 has no group.protocol=streams; such applications need the classic protocol, and keep \
+                 their offsets"
+                    .into(),
+            );
+        }
         if level(TRANSACTION_VERSION) > 1 {
             self.warnings.push(
                 "Kafka 3.9 has no transaction.version 2; end all transactions first, and restart their producers"
@@ -314,7 +307,7 @@ impl Findings {
                 _ => values
                     .keys()
                     .find(|it| {
-                        ["janus.", "cordoned.", "group.consumer."]
+                        ["janus.", "cordoned.", "group.consumer.", "group.streams."]
                             .iter()
                             .any(|new| it.starts_with(new))
                     })

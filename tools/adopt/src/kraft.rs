@@ -17,7 +17,6 @@ use crate::checks::{
     check_no_server_running, load_broker, read_identity, validate_and_load_config,
 };
 use crate::findings::{Findings, Report, is_kafka_3};
-use crate::groups::UnsupportedGroups;
 use crate::inventory;
 use crate::kafka_config::log_dirs;
 use crate::target::ReplacementServers;
@@ -218,10 +217,6 @@ impl Node {
         }
         findings
             .check_kraft(&metadata, !list_setting(&self.kafka, "authorizer.class.name").is_empty());
-        match UnsupportedGroups::read(&self.log_dirs) {
-            Ok(groups) => findings.check_groups(&groups),
-            Err(error) => findings.blockers.push(format!("cannot read the groups in {error}")),
-        }
         if is_running {
             findings.check_replicas_in_sync(&metadata.image);
         }

@@ -6,7 +6,6 @@
 
 mod checks;
 mod findings;
-mod groups;
 mod inventory;
 mod kafka_config;
 mod kraft;

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 
-use config::Settings;
+use config::{Settings, setting};
 use jiff::Timestamp;
 use metadata::{ClusterImage, ConfigResource};
 use util::atomic_file::PendingFile;
@@ -92,7 +92,7 @@ impl Servers {
     /// The files to save: the servers' own, those that their settings name, and `included`.
     pub(crate) fn files_to_save(&self, included: &[PathBuf]) -> Result<BTreeSet<PathBuf>> {
         let mut files = BTreeSet::new();
-        for ServerFile { path: config, overrides } in self.files() {
+        for server @ ServerFile { path: config, overrides } in self.files() {
             let is_installed = config.starts_with(SETTINGS_DIRECTORY);
             collect(
                 if is_installed { Path::new(SETTINGS_DIRECTORY) } else { config },
@@ -100,6 +100,7 @@ impl Servers {
                 &mut files,
             )?;
             let contents = text::read(config).map_err(|it| Error::io("read", config)(it.into()))?;
+            files.extend(kerberos_files(&server.load()?, &contents));
             let lines = contents.lines().filter(|it| !it.trim_start().starts_with(['#', '!']));
             let variables = config::environment().filter(|(name, _)| name.starts_with("KAFKA_"));
             files.extend(lines.chain(overrides.iter().map(String::as_str)).flat_map(named_files));
@@ -108,6 +109,21 @@ impl Servers {
         included.iter().try_for_each(|it| collect(it, 0, &mut files))?;
         Ok(files)
     }
+}
+
+/// The keytabs that a server's JAAS file names, and `krb5.conf`, if the server has a Kerberos login.
+fn kerberos_files(settings: &Settings, configuration: &str) -> Vec<PathBuf> {
+    const MODULE: &str = "Krb5LoginModule";
+    // Saving the JAAS file reports that it is unreadable.
+    let jaas = settings.get(setting!("janus.jaas.file")).and_then(|it| text::read(it).ok());
+    let jaas = jaas.unwrap_or_default();
+    let variables = Vec::from_iter(config::environment());
+    let texts = [&*jaas, configuration].into_iter().chain(variables.iter().map(|it| &*it.1));
+    if !texts.into_iter().any(|it| it.contains(MODULE)) {
+        return Vec::new();
+    }
+    let library = std::env::var("KRB5_CONFIG").unwrap_or_else(|_| "/etc/krb5.conf".into());
+    jaas.lines().chain([&*library]).flat_map(named_files).collect()
 }
 
 /// The key stores and trust stores that dynamic configuration names for broker `id`.

@@ -10,6 +10,7 @@ import { failovers, replay } from './failovers.js';
 import { topic, topics } from './topic.js';
 import { group, groups } from './groups.js';
 import { hanging, transactions } from './transactions.js';
+import { client, clients } from './clients.js';
 import { mirrors } from './mirrors.js';
 import { acls, users } from './access.js';
 import { records } from './records.js';
@@ -20,7 +21,7 @@ import { store } from './store.js';
 import { forms } from './changes.js';
 
 /// The pages, by the first part of the URL fragment. See `Page` in types.d.ts.
-const places = { '': cluster, brokers, broker, controllers, failovers, topic, topics, groups, group, transactions, mirrors, users, acls, mode, shop };
+const places = { '': cluster, brokers, broker, controllers, failovers, topic, topics, groups, group, transactions, clients, client, mirrors, users, acls, mode, shop };
 const missing = () => ({ name: 'Page not found', draw: () => heading('Page not found', []) });
 /// Parts that look after themselves once they are there.
 const parts = { records, settings, hanging, replay, store, ...forms };

@@ -27,7 +27,7 @@ export const groups = (find = '') => ({
     heading('Groups', [['Total', total(listing)]]),
     list(listing, { route: 'groups', find, title: 'All groups', noun: 'group', hint: 'Filter by name, state or type', empty: 'The cluster has no groups. A consumer creates its group when it joins.' },
       rows => table(['Group', 'State', '~Type', '~Topics', '~>Coordinator', '~>Records/s', '>Lag'], rows.map(it => [
-        ['classic', 'consumer', 'share'].includes(it.type) ? h('a', { href: link('group', it.name) }, it.name) : it.name,
+        ['classic', 'consumer', 'share', 'streams'].includes(it.type) ? h('a', { href: link('group', it.name) }, it.name) : it.name,
         state(it.state), it.type, some(it.topics.map(topicLink), it.topics_all), it.coordinator, numberOrDash(it.rate), numberOrDash(it.lag),
       ]), 'names')),
   ],
@@ -38,12 +38,12 @@ const partitions = names => some(names.slice(0, PARTITIONS_MAX).map(it => h('spa
 
 /** @param {Group} group */
 function members({ type, members }) {
-  // Only a group of the consumer type has target assignments, and can mix both protocols.
-  const isConsumer = type === 'consumer';
+  // Only these types have target assignments. A consumer group can mix two protocols.
+  const hasTargets = ['consumer', 'streams'].includes(type);
   return [
-    table(['Client', '~Host', 'Assigned partitions', ...isConsumer ? ['~Target partitions', '~Protocol'] : []], members.slice(0, ROWS_MAX).map(it => [
+    table(['Client', '~Host', 'Assigned partitions', ...hasTargets ? ['~Target partitions', '~Protocol'] : []], members.slice(0, ROWS_MAX).map(it => [
       h('span', { title: it.id }, it.client_id || it.id, it.instance_id && h('small', null, `instance ${it.instance_id}`)), it.host, partitions(it.partitions),
-      ...isConsumer ? [partitions(it.target_partitions ?? []), it.protocol] : [],
+      ...hasTargets ? [partitions(it.target_partitions ?? []), it.protocol] : [],
     ]), 'names'),
     members.length > ROWS_MAX && h('p', { class: 'note' }, `Showing the first ${ROWS_MAX} of ${plural(members.length, 'member')}.`),
   ];

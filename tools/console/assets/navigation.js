@@ -6,7 +6,7 @@ import { h } from './draw.js';
 /** The label of each tab, its route, and the route of its detail pages. */
 const TABS = [
   ['Overview', ''], ['Brokers', 'brokers', 'broker'], ['Controllers', 'controllers'], ['Mode', 'mode'], ['Failovers', 'failovers'],
-  ['Topics', 'topics', 'topic'], ['Groups', 'groups', 'group'], ['Transactions', 'transactions'], ['Mirrors', 'mirrors'], ['Users', 'users'], ['ACLs', 'acls'], ['Shop demo', 'shop'],
+  ['Topics', 'topics', 'topic'], ['Groups', 'groups', 'group'], ['Transactions', 'transactions'], ['Clients', 'clients', 'client'], ['Mirrors', 'mirrors'], ['Users', 'users'], ['ACLs', 'acls'], ['Shop demo', 'shop'],
 ];
 
 /** @param {...(string | number)} words */

@@ -66,13 +66,13 @@ export const gaps = listing => h('div', { class: 'notices' }, listing.gaps.map(i
 
 /**
  * A search field whose text is part of the URL.
- * @param {string} route
+ * @param {string | string[]} route
  * @param {string} find
  * @param {string} label
  */
 export function filter(route, find, label) {
   /** @param {{ target: HTMLInputElement }} event */
-  const oninput = event => location.replace(link(route, event.target.value));
+  const oninput = event => location.replace(link(...[route].flat(), event.target.value));
   return h('input', { type: 'search', id: 'filter', 'aria-label': label, placeholder: label, value: find, oninput });
 }
 
@@ -86,7 +86,7 @@ export const total = listing => listing.total == null ? null : (listing.gaps.som
  * A section with a filter and the matching rows. A list that could not be read shows only the reason.
  * @template Row
  * @param {Listing<Row>} listing
- * @param {{ route: string, find: string, title: string, noun: string, hint: string, empty: Content }} page
+ * @param {{ route: string | string[], find: string, title: string, noun: string, hint: string, empty: Content }} page
  * @param {(rows: Row[]) => Content} draw
  */
 export function list(listing, { route, find, title, noun, hint, empty }, draw) {

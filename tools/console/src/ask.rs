@@ -74,6 +74,15 @@ pub(crate) enum Query {
         find: String,
     },
     HangingTransactions,
+    /// The clients that push metrics.
+    Clients {
+        find: String,
+    },
+    /// The series that the instances of one client id have pushed.
+    Client {
+        id: String,
+        find: String,
+    },
     Mirrors {
         find: String,
     },
@@ -157,6 +166,8 @@ impl ClusterMonitor {
             Query::GroupList { find } => to_value(self.list_groups(&find).await)?,
             Query::Transactions { find } => to_value(self.list_transactions(&find).await)?,
             Query::HangingTransactions => to_value(self.list_hanging_transactions().await?)?,
+            Query::Clients { find } => to_value(self.list_clients(&find).await)?,
+            Query::Client { id, find } => to_value(self.list_client_series(&id, &find).await)?,
             Query::Mirrors { find } => to_value(self.list_mirrors(&find).await)?,
             Query::Users { find } => to_value(self.list_users(&find).await)?,
             Query::Acls { find } => to_value(self.list_acls(&find).await)?,

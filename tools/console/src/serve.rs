@@ -66,7 +66,7 @@ macro_rules! assets {
     };
 }
 
-const ASSETS: [Asset; 27] = assets! {
+const ASSETS: [Asset; 28] = assets! {
     "../style/style.css" "text/css"
     "../style/replay.css" "text/css"
     "../style/replay.js" "text/javascript"
@@ -88,6 +88,7 @@ const ASSETS: [Asset; 27] = assets! {
     "assets/brokers.js" "text/javascript"
     "assets/controllers.js" "text/javascript"
     "assets/transactions.js" "text/javascript"
+    "assets/clients.js" "text/javascript"
     "assets/mirrors.js" "text/javascript"
     "assets/access.js" "text/javascript"
     "assets/changes.js" "text/javascript"

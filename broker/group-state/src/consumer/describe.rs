@@ -16,13 +16,16 @@ const CONSUMER_MEMBER: i8 = 1;
 
 impl ModernGroup {
     pub(crate) fn member_count(&self) -> usize {
-        self.state.members.len()
+        self.streams.as_ref().map_or(self.state.members.len(), |it| it.state().members.len())
     }
 
     pub(crate) fn state_name(&self) -> &'static str {
         let state = &self.state;
         match self.group_type {
             _ if self.is_empty() => "Empty",
+            GroupType::Streams => {
+                self.streams.as_ref().map_or("Dead", |it| it.state().state_name())
+            }
             GroupType::Share => "Stable",
             GroupType::Consumer if state.epoch() > state.assignment_epoch() => "Assigning",
             GroupType::Consumer if state.is_stable() => "Stable",

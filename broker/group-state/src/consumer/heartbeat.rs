@@ -70,11 +70,9 @@ impl ModernGroup {
     }
 
     fn heartbeat_interval_ms(&self, config: &Config, cluster: &dyn ClusterMetadataView) -> i32 {
-        let own = cluster.group_config(&self.id, self.group_type.keys().heartbeat_interval);
-        let interval_ms =
-            config.of_type(self.group_type).heartbeat_interval_ms.clamped_override_or_default(own);
+        let interval_ms = self.configured_heartbeat_interval_ms(config, cluster);
         let is_awaiting = match self.group_type {
-            GroupType::Consumer => false,
+            GroupType::Consumer | GroupType::Streams => false,
             // A share group's first assignment is never ready for the first heartbeat.
             GroupType::Share => {
                 self.state.epoch() > self.state.assignment_epoch()

@@ -11,6 +11,7 @@ use std::mem::take;
 use super::{ModernGroup, ModernGroupChange, RollbackState};
 use crate::context::{Context, DeferredTransition, InFlightWrite};
 use crate::reply::{GroupError, Reply};
+use crate::streams::{StagedChange, StreamsChange};
 use crate::{Record, ReplyToken};
 
 /// An upper bound of the bytes that a record takes in a batch besides its key and value.
@@ -31,8 +32,14 @@ pub(super) struct UnreplicatedChanges {
 struct ChangeBatch {
     records: Vec<Record>,
     bytes: usize,
-    undo: Vec<ModernGroupChange>,
+    undo: Vec<Undo>,
     replies: Vec<(ReplyToken, Reply)>,
+}
+
+#[derive(Debug)]
+enum Undo {
+    Partitions(ModernGroupChange),
+    Tasks(StreamsChange),
 }
 
 pub(super) fn record_size(record: &Record) -> usize {
@@ -43,7 +50,20 @@ impl ModernGroup {
     /// Applies a change to the group, and adds its record to the current operation's batch.
     pub(super) fn apply_change(&mut self, change: ModernGroupChange) {
         self.stage_record(self.encode(&change));
-        self.journal.open.undo.push(self.state.apply_returning_undo(change));
+        self.journal.open.undo.push(Undo::Partitions(self.state.apply_returning_undo(change)));
+    }
+
+    /// Adds what a streams group has changed to the current operation's batch, and cancels the
+    /// timers of the members that are gone.
+    pub(super) fn journal_streams_changes(&mut self, context: &mut Context) {
+        let staged = self.streams.as_mut().map(|it| it.take_staged());
+        for StagedChange { change, undo } in staged.unwrap_or_default() {
+            if let StreamsChange::Member(id, None) = &change {
+                self.cancel_member_timers(context, id);
+            }
+            self.stage_record(change.encode(&self.id));
+            self.journal.open.undo.push(Undo::Tasks(undo));
+        }
     }
 
     /// Adds a `__consumer_offsets` record to the current operation's batch, without applying it to
@@ -126,11 +146,16 @@ impl ModernGroup {
     pub(crate) fn roll_back_failed_write(&mut self, context: &mut Context, error: GroupError) {
         self.reject_waiting(context, error);
         for undo in take(&mut self.journal).batches.into_iter().flat_map(|it| it.undo).rev() {
-            if let ModernGroupChange::Member(member_id, None) = &undo {
+            if let Undo::Partitions(ModernGroupChange::Member(member_id, None))
+            | Undo::Tasks(StreamsChange::Member(member_id, None)) = &undo
+            {
                 self.cancel_member_timers(context, member_id);
                 self.deleted_topic_epochs.remove(member_id);
             }
-            self.state.apply_returning_undo(undo);
+            match undo {
+                Undo::Partitions(undo) => drop(self.state.apply_returning_undo(undo)),
+                Undo::Tasks(undo) => drop(self.streams.as_mut().map(|it| it.apply(undo))),
+            }
         }
         self.downgrade = None;
         self.checked_version = None;

@@ -1,4 +1,4 @@
-//! Adding, updating, replacing and removing members of either protocol, and their timeouts.
+//! Adding, updating, replacing and removing members of either protocol.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,11 +9,9 @@ use tracing::info;
 use super::ModernGroup;
 use super::state::{CurrentAssignment, Member, ModernGroupChange};
 use crate::Name;
-use crate::assignment::ReconciliationState;
 use crate::config::Config;
 use crate::context::Context;
 use crate::reply::GroupError;
-use crate::timers::Timer;
 
 impl ModernGroup {
     /// Looks up the member that sent a request, and validates its instance id.
@@ -110,6 +108,9 @@ impl ModernGroup {
         ids: &[Name],
         reason: &str,
     ) {
+        if self.streams.is_some() {
+            return ids.iter().for_each(|id| self.remove_streams_member(context, id, reason));
+        }
         let before = self.state.members.len();
         for id in ids {
             let Some(member) = self.state.members.get(id) else { continue };
@@ -150,77 +151,11 @@ impl ModernGroup {
         if self.has_staged_records() {
             self.bump_epoch(cluster);
         }
+        self.streams.iter_mut().for_each(|it| it.on_loaded());
+        self.journal_streams_changes(context);
         self.resume_state_calls(cluster);
         self.queue_staged_batch(context);
         self.continue_state_calls(context, cluster);
         self.restore_timers(context, cluster);
-    }
-
-    /// Starts the timers that are missing after a load, an upgrade or a failed write.
-    pub(crate) fn restore_timers(&self, context: &mut Context, cluster: &dyn ClusterMetadataView) {
-        for id in self.state.members.keys() {
-            if !context.timers.is_armed(&self.session_timer(id)) {
-                self.renew_session(context, cluster, id);
-            }
-            self.update_revocation_timer(context, id);
-        }
-    }
-
-    pub(crate) fn renew_session(
-        &self,
-        context: &mut Context,
-        cluster: &dyn ClusterMetadataView,
-        id: &Name,
-    ) {
-        let Some(member) = self.state.members.get(id) else { return };
-        let timeout_ms = match &member.classic {
-            Some(classic) => classic.session_timeout_ms,
-            None => (context.config.of_type(self.group_type).session_timeout_ms)
-                .clamped_override_or_default(
-                    cluster.group_config(&self.id, self.group_type.keys().session_timeout),
-                ),
-        };
-        context.schedule(self.session_timer(id), timeout_ms.into());
-    }
-
-    /// Starts a member's rebalance timer if it has partitions to revoke, and cancels it otherwise.
-    /// Does nothing for a member of the classic protocol.
-    pub(super) fn update_revocation_timer(&self, context: &mut Context, id: &Name) {
-        if self.state.members[id].classic.is_some() {
-            return;
-        }
-        let current = self.state.current_assignment(id);
-        if current.progress == ReconciliationState::Unrevoked && !current.revoking.is_empty() {
-            self.start_rebalance_timer(context, id);
-        } else {
-            context.timers.cancel(&self.rebalance_timer(id));
-        }
-    }
-
-    /// Starts the member's rebalance timer. A running timer is not extended.
-    pub(super) fn start_rebalance_timer(&self, context: &mut Context, id: &Name) {
-        let timer = self.rebalance_timer(id);
-        if !context.timers.is_armed(&timer) {
-            context.schedule(timer, self.state.members[id].rebalance_timeout_ms.into());
-        }
-    }
-
-    pub(crate) fn cancel_timers(&self, context: &mut Context) {
-        for id in self.state.members.keys() {
-            self.cancel_member_timers(context, id);
-        }
-    }
-
-    pub(super) fn cancel_member_timers(&self, context: &mut Context, id: &Name) {
-        context.timers.cancel(&self.session_timer(id));
-        context.timers.cancel(&self.rebalance_timer(id));
-    }
-
-    fn session_timer(&self, id: &Name) -> Timer {
-        Timer::Session { group_id: self.id.clone(), member_id: id.clone() }
-    }
-
-    pub(super) fn rebalance_timer(&self, id: &Name) -> Timer {
-        Timer::Rebalance { group_id: self.id.clone(), member_id: id.clone() }
     }
 }

@@ -30,7 +30,7 @@ pub(crate) struct Downgrade {
 }
 
 impl ModernGroup {
-    /// Creates a consumer group. If `classic` is given, that classic group is upgraded: the new
+    /// Creates a modern group. If `classic` is given, that classic group is upgraded: the new
     /// group's first write deletes its record.
     pub(crate) fn create_or_upgrade(
         id: &Name,
@@ -44,7 +44,12 @@ impl ModernGroup {
         if classic.is_some() {
             group.stage_record(records::group_tombstone(id));
         }
-        if let Some(classic) = classic.filter(|it| !it.members.is_empty()) {
+        let classic = classic.filter(|it| !it.members.is_empty());
+        if group.streams.is_some() {
+            // The first heartbeat writes the group's records. No running application converts.
+            return classic.map_or(Ok(group), |_| Err(GroupError::NotAStreamsGroup));
+        }
+        if let Some(classic) = classic {
             check_upgrade(classic, config)?;
             let epoch = classic.generation_id.max(initial.epoch);
             group.convert_classic_members(classic, cluster)?;

@@ -22,6 +22,9 @@ impl ModernGroup {
         commit: &CommitOffsets,
         cluster: &dyn ClusterMetadataView,
     ) -> Result<Option<RejectedPartitions>, GroupError> {
+        if let Some(streams) = &self.streams {
+            return streams.validate_commit(commit).map(|()| None);
+        }
         let (epoch, is_transactional) = (commit.generation_id, commit.producer_id().is_some());
         if epoch < 0 && self.is_empty() || is_transactional && commit.has_no_member_identity() {
             return Ok(None);
@@ -60,6 +63,9 @@ impl ModernGroup {
     }
 
     pub(crate) fn validate_fetch(&self, member_id: &Name, epoch: i32) -> Result<(), GroupError> {
+        if let Some(streams) = &self.streams {
+            return streams.validate_fetch(member_id, epoch);
+        }
         let member = self.validate_member(member_id, None)?;
         if epoch == self.state.current_assignment(member_id).epoch {
             Ok(())
@@ -73,6 +79,7 @@ impl ModernGroup {
     pub(crate) fn may_be_subscribed_to(&self, topic: &str) -> bool {
         self.state.topics.contains_key(topic)
             || self.state.resolved.len() < self.state.patterns.len()
+            || self.streams.as_ref().is_some_and(|it| it.may_be_subscribed_to(topic))
     }
 
     /// The time at which an offset's retention period started, or `None` if the offset cannot

@@ -34,7 +34,9 @@ impl ModernGroup {
         };
         let epoch = self.state.assignment_epoch();
         let next = match self.group_type {
-            GroupType::Consumer => current.next(epoch, &target, may_own, is_taken),
+            GroupType::Consumer | GroupType::Streams => {
+                current.next(epoch, &target, may_own, is_taken)
+            }
             GroupType::Share => CurrentAssignment::shared(epoch, current.epoch, target),
         };
         if next != *current {

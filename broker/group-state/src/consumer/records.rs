@@ -35,6 +35,9 @@ use crate::{Name, Partitions, Record, by_topic};
 impl ModernGroup {
     /// The records that delete the group, in the order that Kafka's replay requires.
     pub(crate) fn tombstones(&self) -> Vec<Record> {
+        if let Some(streams) = &self.streams {
+            return streams.state().tombstones().iter().map(|it| it.encode(&self.id)).collect();
+        }
         let state = &self.state;
         let changes = (state
             .currents
@@ -51,7 +54,9 @@ impl ModernGroup {
                 let key = PartitionMetadataKey { group_id: to_wire_string(&self.id) };
                 record(&OffsetsKey::PartitionMetadata(key), None::<GroupValue>)
             }
-            GroupType::Share => self.encode(&ModernGroupChange::StatePartitions(None)),
+            GroupType::Share | GroupType::Streams => {
+                self.encode(&ModernGroupChange::StatePartitions(None))
+            }
         });
         records.push(self.encode(&ModernGroupChange::GroupEpoch(None)));
         records
@@ -61,6 +66,7 @@ impl ModernGroup {
         match self.group_type {
             GroupType::Consumer => encode(&self.id, change),
             GroupType::Share => share::encode(&self.id, change),
+            GroupType::Streams => unreachable!("a streams group has its own changes"),
         }
     }
 }

@@ -55,17 +55,11 @@ impl ModernGroup {
             }
         }
         let epoch = self.state.epoch();
-        if epoch <= self.state.assignment_epoch() || self.assigning.is_some() {
-            return;
-        }
-        let config = context.config.of_type(self.group_type);
-        let interval_ms = config.assignment_interval_ms.clamped_override_or_default(
-            cluster.group_config(&self.id, self.group_type.keys().assignment_interval),
-        );
-        if self.assigned_ms.is_some_and(|last| context.monotonic_ms < last + i64::from(interval_ms))
+        if epoch <= self.state.assignment_epoch() || !self.may_compute_assignment(context, cluster)
         {
             return;
         }
+        let config = context.config.of_type(self.group_type);
         let (assignor, spec) =
             (self.preferred_assignor(&context.config), self.assignor_input(cluster));
         if spec.work_estimate() <= config.inline_assignment_max {
@@ -74,6 +68,19 @@ impl ModernGroup {
             self.assigning =
                 Some(context.start_job(&self.id, JobInput::Assign { epoch, assignor, spec }));
         }
+    }
+
+    /// Whether no assignment is being computed, and the assignment interval has passed.
+    pub(super) fn may_compute_assignment(
+        &self,
+        context: &Context,
+        cluster: &dyn ClusterMetadataView,
+    ) -> bool {
+        let own = cluster.group_config(&self.id, self.group_type.keys().assignment_interval);
+        let bounds = context.config.of_type(self.group_type).assignment_interval_ms;
+        let interval_ms = i64::from(bounds.clamped_override_or_default(own));
+        self.assigning.is_none()
+            && self.assigned_ms.is_none_or(|last| context.monotonic_ms >= last + interval_ms)
     }
 
     fn assignor_input(&self, cluster: &dyn ClusterMetadataView) -> GroupSpec {
@@ -109,7 +116,7 @@ impl ModernGroup {
 
     pub(crate) fn job_finished(
         &mut self,
-        context: &Context,
+        context: &mut Context,
         cluster: &dyn ClusterMetadataView,
         result: JobResult,
     ) {
@@ -120,6 +127,9 @@ impl ModernGroup {
                 if self.assigning.take_if(|id| *id == result.id).is_some() && !self.is_empty() {
                     self.set_target(context, epoch, targets);
                 }
+            }
+            JobOutput::TasksAssigned { epoch, targets } => {
+                self.tasks_assigned(context, result.id, epoch, targets);
             }
             JobOutput::Resolved { pattern, topics } => {
                 self.pattern_resolved(context, cluster, result.id, pattern, topics);

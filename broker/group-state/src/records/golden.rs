@@ -121,8 +121,8 @@ fn groups_of_every_version_are_read_and_written_as_kafka_writes_them() {
 #[test]
 fn unknown_record_types_are_skipped_and_corrupt_records_are_errors() {
     let mut shard = Coordinator::new(Config::kafka_defaults());
-    // The keys of a streams group's epoch record and of an unknown record type.
-    for key in ["0011000567726f7570", "7fff"] {
+    // The keys of a record type that Kafka has withdrawn, and of an unknown one.
+    for key in ["0012000567726f7570", "7fff"] {
         assert_eq!(
             shard.replay(ReplayedRecord::non_transactional(
                 0,

@@ -1,12 +1,13 @@
-//! What a streams group stores: one kind of change for each record type.
+//! The changes to a streams group, one for each type of its records in `__consumer_offsets`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::task::{TaskReplica, Tasks};
-use super::topology::Topology;
 use crate::Name;
 use crate::assignment::{MemberAssignment, TargetEpoch};
+use crate::stream_task::{TaskReplica, Tasks};
+use crate::streams_messages::Endpoint;
+use crate::topology::Topology;
 
 /// A change to a streams group, stored as one `__consumer_offsets` record. `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,6 +18,20 @@ pub enum StreamsChange {
     Member(Name, Option<Member>),
     Target(Name, Option<Arc<Tasks>>),
     Current(Name, Option<Arc<CurrentTasks>>),
+}
+
+impl StreamsChange {
+    pub fn is_tombstone(&self) -> bool {
+        matches!(
+            self,
+            Self::GroupEpoch(None)
+                | Self::Topology(None)
+                | Self::TargetEpoch(None)
+                | Self::Member(_, None)
+                | Self::Target(_, None)
+                | Self::Current(_, None)
+        )
+    }
 }
 
 /// A member's epoch and current tasks. Only active tasks store their assignment epochs, so those of
@@ -48,11 +63,4 @@ pub struct Member {
     pub process_id: Name,
     pub endpoint: Option<Endpoint>,
     pub client_tags: BTreeMap<Name, Name>,
-}
-
-/// The `application.server` of a process, where it serves interactive queries.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Endpoint {
-    pub host: Name,
-    pub port: u16,
 }

@@ -3,29 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use super::change::Endpoint;
 use super::state::StreamsGroupData;
-use super::task::{TaskReplica, TaskRole};
-use super::topology::ConfiguredTopology;
 use crate::Name;
-
-/// The partitions of all members that have an endpoint.
-#[derive(Debug, Default, PartialEq)]
-pub struct Endpoints {
-    /// The version that a member sends back. It is a hash instead of a counter, so it stays valid
-    /// after a failover without being stored. It is zero for an empty list, as in a join.
-    pub epoch: i32,
-    pub members: Vec<EndpointPartitions>,
-}
-
-/// The input partitions of one member's tasks, by topic.
-#[derive(Debug, PartialEq, Hash)]
-pub struct EndpointPartitions {
-    pub endpoint: Endpoint,
-    pub active: BTreeMap<Name, BTreeSet<i32>>,
-    /// The partitions of standby and warm-up tasks.
-    pub standby: BTreeMap<Name, BTreeSet<i32>>,
-}
+use crate::stream_task::{TaskReplica, TaskRole};
+use crate::streams_messages::{EndpointPartitions, Endpoints};
+use crate::topology::ConfiguredTopology;
 
 impl Endpoints {
     pub(super) fn new(state: &StreamsGroupData, topology: &ConfiguredTopology) -> Self {

@@ -5,6 +5,7 @@
 //! it removes a member whose session or revocation times out, and decides when the assignor runs.
 
 mod commits;
+mod describe;
 mod heartbeat;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,16 +13,15 @@ use std::sync::Arc;
 
 use coordinator_state::ClusterMetadataView;
 
-use super::assignor::{AssignmentSpec, MemberSpec};
 use super::change::{GroupEpoch, StreamsChange};
-use super::endpoints::Endpoints;
-use super::messages::Status;
 use super::state::StreamsGroupData;
-use super::task::{TaskOffsets, Tasks};
-use super::topology::{ConfiguredTopology, NotReady, Topology};
 use crate::Name;
 use crate::assignment::{TargetEpoch, metadata_hash};
 use crate::request::STATIC_LEAVE_EPOCH;
+use crate::stream_task::{TaskOffsets, Tasks};
+use crate::streams_messages::{Endpoints, Status};
+use crate::task_assignor::{AssignmentSpec, MemberSpec};
+use crate::topology::{ConfiguredTopology, NotReady, Topology};
 
 /// The `validated_topology_epoch` of a group that is not ready.
 const NOT_VALIDATED: i32 = -1;
@@ -108,6 +108,10 @@ impl StreamsGroup {
         if self.state.members.contains_key(id) {
             self.delete_member(id);
             self.bump_epoch_for_departure();
+            if self.state.members.is_empty() {
+                // Nothing is left to assign, and the next member need not wait for the interval.
+                self.set_target(self.state.epoch(), BTreeMap::new(), 0);
+            }
             self.end_shutdown_if_all_left();
         }
     }

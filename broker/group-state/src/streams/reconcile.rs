@@ -6,11 +6,13 @@
 
 use std::collections::BTreeMap;
 
+use mutants::Mutant;
+
 use super::change::CurrentTasks;
 use super::state::StreamsGroupData;
-use super::task::{TaskId, TaskReplica, TaskRole, Tasks};
 use crate::Name;
 use crate::assignment::ReconciliationState;
+use crate::stream_task::{TaskId, TaskReplica, TaskRole, Tasks};
 
 /// The member's next assignment, or `None` if it stays. `reported` holds the tasks that the member
 /// reports as owned; `None` means no change since its last report.
@@ -30,7 +32,9 @@ pub(super) fn next_assignment(
     if current.is_reconciled(state.assignment_epoch()) || current.revoking.keys().any(may_own) {
         return None;
     }
-    let is_taken = |it: &TaskReplica| is_taken(state, id, it);
+    let is_taken = |it: &TaskReplica| {
+        is_taken(state, id, it) && !mutants::active(Mutant::AssignTaskBeforeRevocation)
+    };
 
     // A standby that changes its role is not revoked. It runs until the new role is free.
     let (converting, assigned): (BTreeMap<_, _>, _) =

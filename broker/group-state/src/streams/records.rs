@@ -25,11 +25,12 @@ use kafka::messages::{
 };
 use kafka::{OffsetsKey, Str};
 
-use super::change::{CurrentTasks, Endpoint, GroupEpoch, Member, StreamsChange};
-use super::task::{TaskId, TaskReplica, TaskRole, Tasks, by_subtopology};
-use super::topology::{CopartitionGroup, InternalTopic, Subtopology, Topology};
+use super::change::{CurrentTasks, GroupEpoch, Member, StreamsChange};
 use crate::assignment::{ReconciliationState, TargetEpoch};
 use crate::records::{RecordError, decode_key, decode_value, record, to_name, to_wire_string};
+use crate::stream_task::{TaskId, TaskReplica, TaskRole, Tasks, by_subtopology};
+use crate::streams_messages::Endpoint;
+use crate::topology::{CopartitionGroup, InternalTopic, Subtopology, Topology};
 use crate::{Name, Record};
 
 // The stored member states. Their numbers differ from those of a consumer group.

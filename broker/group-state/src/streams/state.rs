@@ -8,10 +8,10 @@ use std::mem::replace;
 use std::sync::Arc;
 
 use super::change::{CurrentTasks, GroupEpoch, Member, StreamsChange};
-use super::task::{TaskId, TaskRole, Tasks};
-use super::topology::Topology;
 use crate::Name;
 use crate::assignment::{INITIAL_EPOCH, TargetEpoch, set_or_remove};
+use crate::stream_task::{TaskId, TaskRole, Tasks};
+use crate::topology::Topology;
 
 /// Modified only by applying a [`StreamsChange`].
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -1,6 +1,7 @@
-//! Tests of the parts of streams groups, through their public interface.
+//! Tests of streams groups and of their parts, through their public interface.
 
 mod assignor;
+mod coordinator;
 mod heartbeats;
 mod model;
 mod notation;

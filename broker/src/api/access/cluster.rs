@@ -248,6 +248,11 @@ impl Authorize for EventHistoryRequest {
     }
 }
 
+// As in Kafka, any client may push its metrics.
+requires!(GetTelemetrySubscriptionsRequest, |_, _gate| Ok(()));
+requires!(PushTelemetryRequest, |_, _gate| Ok(()));
+requires!(kafka::client_metrics::ClientMetricsRequest, |_, gate| gate.check_cluster(Describe));
+
 impl Authorize for EventsRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<EventsResponse> {
         allow_or_deny_request(gate.check_cluster(Describe), crate::api::events::error_response)

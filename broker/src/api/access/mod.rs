@@ -13,6 +13,7 @@ mod groups;
 mod offsets;
 mod records;
 mod share;
+mod streams;
 mod topics;
 mod transactions;
 
@@ -151,6 +152,13 @@ impl RequestAuthorizer {
 
     fn check_topic(&self, operation: Operation, name: &str) -> Result<(), ErrorCode> {
         self.check(operation.on(ResourceType::Topic, name))
+    }
+
+    pub(super) fn check_topic_creation(&self, name: &str) -> Result<(), ErrorCode> {
+        match self.has_cluster_permission(Operation::Create) {
+            true => Ok(()),
+            false => self.check_topic(Operation::Create, name),
+        }
     }
 
     /// Authorizes an operation on a topic given by name or id. An unknown id is rejected, because

@@ -6,17 +6,13 @@ use kafka::messages::describe_topic_partitions::DescribeTopicPartitionsResponseT
 use kafka::messages::metadata::{MetadataRequestTopic, MetadataResponseTopic};
 use kafka::messages::*;
 use kafka::{ErrorCode, Str};
-use security::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
+use security::Operation::{Alter, Delete, Describe, DescribeConfigs};
 use security::ResourceType::Topic;
 
 use super::{
     Authorize, AuthorizeResult, RequestAuthorizer, append_denied, error_message, filter_response,
     remove_denied,
 };
-
-fn check_create(gate: &RequestAuthorizer, name: &str) -> Result<(), ErrorCode> {
-    if gate.has_cluster_permission(Create) { Ok(()) } else { gate.check_topic(Create, name) }
-}
 
 impl Authorize for MetadataRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<MetadataResponse> {
@@ -35,7 +31,7 @@ impl Authorize for MetadataRequest {
             )?;
             match topic.name.as_deref() {
                 Some(name) if creates && !gate.image.topics.contains_key(name) => {
-                    check_create(gate, name)
+                    gate.check_topic_creation(name)
                 }
                 _ => Ok(()),
             }
@@ -108,7 +104,7 @@ impl Authorize for CreateTopicsRequest {
     fn authorize(&mut self, gate: &RequestAuthorizer) -> AuthorizeResult<CreateTopicsResponse> {
         let denied = remove_denied(
             &mut self.topics,
-            |topic| check_create(gate, &topic.name),
+            |topic| gate.check_topic_creation(&topic.name),
             |topic, error| CreatableTopicResult {
                 name: topic.name.clone(),
                 error_code: error.code(),

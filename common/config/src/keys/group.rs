@@ -19,8 +19,8 @@ table! {
     /// Maximum size of a write buffer that the group coordinator retains for reuse.
     "group.coordinator.cached.buffer.max.bytes": int = "1048588",
         at_least(524_288), broker, cluster_wide, unused;
-    /// Rebalance protocols enabled on the group coordinator. `classic` is always enabled;
-    /// `share` and `streams` are not supported.
+    /// Rebalance protocols enabled on the group coordinator. `classic` is always enabled, and
+    /// `share` has no effect.
     "group.coordinator.rebalance.protocols": list = "classic,consumer,streams",
         one_of(&["consumer", "classic", "share", "streams"]), broker;
     /// Number of group coordinator threads.
@@ -75,31 +75,31 @@ table! {
     /// Segment size of the offsets topic.
     "offsets.topic.segment.bytes": int = "104857600", at_least(1), broker;
     /// Interval between assignment updates for a streams group.
-    "group.streams.assignment.interval.ms": int = "1000", at_least(0), broker, cluster_wide, unused;
+    "group.streams.assignment.interval.ms": int = "1000", at_least(0), broker, cluster_wide;
     /// Default heartbeat interval for streams group members.
-    "group.streams.heartbeat.interval.ms": int = "5000", at_least(1), broker, unused;
+    "group.streams.heartbeat.interval.ms": int = "5000", at_least(1), broker;
     /// Time to delay the first rebalance of a streams group so that more members can join.
-    "group.streams.initial.rebalance.delay.ms": int = "3000", at_least(0), broker, unused;
+    "group.streams.initial.rebalance.delay.ms": int = "3000", at_least(0), broker;
     /// Maximum assignment interval allowed for a streams group.
-    "group.streams.max.assignment.interval.ms": int = "15000", at_least(0), broker, unused;
+    "group.streams.max.assignment.interval.ms": int = "15000", at_least(0), broker;
     /// Maximum heartbeat interval allowed for a streams group.
-    "group.streams.max.heartbeat.interval.ms": int = "15000", at_least(1), broker, unused;
+    "group.streams.max.heartbeat.interval.ms": int = "15000", at_least(1), broker;
     /// Maximum session timeout allowed for a streams group.
-    "group.streams.max.session.timeout.ms": int = "60000", at_least(1), broker, unused;
+    "group.streams.max.session.timeout.ms": int = "60000", at_least(1), broker;
     /// Maximum number of members in a streams group.
-    "group.streams.max.size": int = "2147483647", at_least(1), broker, unused;
+    "group.streams.max.size": int = "2147483647", at_least(1), broker;
     /// Maximum number of standby replicas allowed for a streams group.
-    "group.streams.max.standby.replicas": int = "2", at_least(0), broker, unused;
+    "group.streams.max.standby.replicas": int = "2", at_least(0), broker;
     /// Minimum assignment interval allowed for a streams group.
-    "group.streams.min.assignment.interval.ms": int = "0", at_least(0), broker, unused;
+    "group.streams.min.assignment.interval.ms": int = "0", at_least(0), broker;
     /// Minimum heartbeat interval allowed for a streams group.
-    "group.streams.min.heartbeat.interval.ms": int = "5000", at_least(1), broker, unused;
+    "group.streams.min.heartbeat.interval.ms": int = "5000", at_least(1), broker;
     /// Minimum session timeout allowed for a streams group.
-    "group.streams.min.session.timeout.ms": int = "45000", at_least(1), broker, unused;
+    "group.streams.min.session.timeout.ms": int = "45000", at_least(1), broker;
     /// Number of standby replicas per task.
-    "group.streams.num.standby.replicas": int = "0", at_least(0), broker, unused;
+    "group.streams.num.standby.replicas": int = "0", at_least(0), broker;
     /// Default session timeout for streams group members.
-    "group.streams.session.timeout.ms": int = "45000", at_least(1), broker, unused;
+    "group.streams.session.timeout.ms": int = "45000", at_least(1), broker;
     /// Lag up to which a client counts as caught up, and can get an active task.
     "group.streams.acceptable.recovery.lag": long = "10000", at_least(0), broker, internal, unused;
     /// Whether the assignments of streams groups are computed on a background thread.

@@ -84,6 +84,8 @@ table! {
     /// Total size of unread responses beyond which each connection is limited to 1 MiB. The default
     /// is at most 1/8 of the memory limit.
     "janus.queued.max.response.bytes": long = "268435456", at_least(1), broker;
+    /// Memory for the metrics that clients push. Further series are dropped.
+    "janus.telemetry.memory.bytes": long = "33554432", at_least(0), broker;
     /// The limit on topics, partitions, groups and other elements in a client's request, in addition to five
     /// for each partition of the cluster. An element takes up to 1 KiB while the request runs.
     "janus.request.max.elements": int = "200000", at_least(1000), broker;

@@ -29,15 +29,15 @@ table! {
     /// Session timeout for members of this share group.
     "share.session.timeout.ms": int = "45000", at_least(1), group;
     /// Interval between assignment updates for this streams group.
-    "streams.assignment.interval.ms": int = "1000", at_least(0), group, unused;
+    "streams.assignment.interval.ms": int = "1000", at_least(0), group;
     /// Heartbeat interval for members of this streams group.
-    "streams.heartbeat.interval.ms": int = "5000", at_least(1), group, unused;
+    "streams.heartbeat.interval.ms": int = "5000", at_least(1), group;
     /// Time to delay the first rebalance of a streams group so that more members can join.
-    "streams.initial.rebalance.delay.ms": int = "3000", at_least(0), group, unused;
+    "streams.initial.rebalance.delay.ms": int = "3000", at_least(0), group;
     /// Number of standby replicas per task.
-    "streams.num.standby.replicas": int = "0", at_least(0), group, unused;
+    "streams.num.standby.replicas": int = "0", at_least(0), group;
     /// Session timeout for members of this streams group.
-    "streams.session.timeout.ms": int = "45000", at_least(1), group, unused;
+    "streams.session.timeout.ms": int = "45000", at_least(1), group;
     /// Whether this consumer group's assignments are computed on a background thread.
     "consumer.assignor.offload.enable": boolean = "true", group, internal, unused;
     /// Whether a dead letter of this share group has a copy of the record.
@@ -59,9 +59,9 @@ table! {
     /// Interval at which members of this streams group report their task offsets.
     "streams.task.offset.interval.ms": int = "60000", at_least(1), group, internal, unused;
     /// Interval at which clients push metrics for this subscription.
-    "interval.ms": int = "300000", between(100, 3_600_000), client_metrics, unused;
+    "interval.ms": int = "300000", between(100, 3_600_000), client_metrics;
     /// Criteria that select the clients for this subscription.
-    "match": list = "", client_metrics, unused;
+    "match": list = "", client_metrics;
     /// Name prefixes of the metrics that this subscription collects.
-    "metrics": list = "", client_metrics, unused;
+    "metrics": list = "", client_metrics;
 }

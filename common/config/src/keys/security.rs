@@ -54,7 +54,7 @@ table! {
     /// Minimum time between Kerberos login attempts.
     "sasl.kerberos.min.time.before.relogin": long = "60000", both, per_broker, unused;
     /// Rules that map Kerberos principals to short names.
-    "sasl.kerberos.principal.to.local.rules": list = "DEFAULT", both, per_broker, unused;
+    "sasl.kerberos.principal.to.local.rules": list = "DEFAULT", both, per_broker;
     /// Kerberos service name.
     "sasl.kerberos.service.name": string, both, per_broker, unused;
     /// Random jitter applied to the Kerberos ticket renewal time.

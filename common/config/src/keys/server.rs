@@ -80,8 +80,8 @@ table! {
     "kafka.metrics.polling.interval.secs": int = "10", at_least(1), both, unused;
     /// Reporter classes for Yammer metrics.
     "kafka.metrics.reporters": list = "", both, unused;
-    /// Maximum size of the metrics that a client can push in one request.
-    "telemetry.max.bytes": int = "1048576", at_least(1), broker, unused;
+    /// Maximum size of the metrics that a client can push in one request, also after decompression.
+    "telemetry.max.bytes": int = "1048576", at_least(1), broker;
     /// Policy class that validates configuration changes.
     "alter.config.policy.class.name": class, controller, refused;
     /// Policy class that validates topic creation requests.

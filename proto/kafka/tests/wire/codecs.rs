@@ -45,14 +45,28 @@ pub(crate) fn all_codecs() -> Vec<Codec> {
         schemas.swap_remove(at)
     };
 
+    macro_rules! reference {
+        (StreamsGroupHeartbeatRequest) => {
+            None
+        };
+        (StreamsGroupHeartbeatResponse) => {
+            None
+        };
+        (StreamsGroupDescribeRequest) => {
+            None
+        };
+        (StreamsGroupDescribeResponse) => {
+            None
+        };
+        ($name:ident) => {
+            Some(reference_codec::<kafka_protocol::messages::$name>())
+        };
+    }
     macro_rules! apis {
         ($($request:ident $response:ident;)*) => { $(
-            codecs.push(message_codec::<$request, kafka_protocol::messages::$request>(
-                take(stringify!($request)),
-            ));
-            codecs.push(message_codec::<$response, kafka_protocol::messages::$response>(
-                take(stringify!($response)),
-            ));
+            let (request, response) = (take(stringify!($request)), take(stringify!($response)));
+            codecs.push(message_codec::<$request>(request, reference!($request)));
+            codecs.push(message_codec::<$response>(response, reference!($response)));
         )* };
     }
     kafka::with_every_api!(apis);
@@ -92,12 +106,18 @@ pub(crate) fn all_codecs() -> Vec<Codec> {
     codecs
 }
 
-fn message_codec<M, T>(schema: schema::Message) -> Codec
+fn reference_codec<T>() -> ReferenceCodec
 where
-    M: Message + Default + PartialEq + std::fmt::Debug,
     T: kafka_protocol::protocol::Message
         + kafka_protocol::protocol::Decodable
         + kafka_protocol::protocol::Encodable,
+{
+    ReferenceCodec { versions: T::VERSIONS, recode: recode_with_reference::<T> }
+}
+
+fn message_codec<M>(schema: schema::Message, reference: Option<ReferenceCodec>) -> Codec
+where
+    M: Message + Default + PartialEq + std::fmt::Debug,
 {
     assert_eq!(M::VERSIONS, schema.versions.min..=schema.versions.max, "{}", M::NAME);
     assert_eq!((M::API_KEY, M::FLEXIBLE_FROM), (schema.key, schema.flexible_from()), "{}", M::NAME);
@@ -106,10 +126,7 @@ where
         recode: |bytes, from, to| recode(bytes, from, to, M::decode, M::encode),
         read_twice: |bytes, version| assert_round_trip(bytes, version, M::decode, M::encode),
         read: |bytes, version| M::decode(&mut Decoder::new(bytes), version).map(drop),
-        reference: Some(ReferenceCodec {
-            versions: T::VERSIONS,
-            recode: recode_with_reference::<T>,
-        }),
+        reference,
     }
 }
 

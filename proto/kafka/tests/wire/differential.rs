@@ -31,6 +31,14 @@ const LACKING: &[(&str, i16)] = &[
     ("WriteShareGroupStateResponse", 1),
     ("ReadShareGroupStateSummaryRequest", 1),
     ("ReadShareGroupStateSummaryResponse", 1),
+    ("StreamsGroupHeartbeatRequest", 0),
+    ("StreamsGroupHeartbeatResponse", 0),
+    ("StreamsGroupHeartbeatRequest", 1),
+    ("StreamsGroupHeartbeatResponse", 1),
+    ("StreamsGroupDescribeRequest", 0),
+    ("StreamsGroupDescribeResponse", 0),
+    ("StreamsGroupDescribeRequest", 1),
+    ("StreamsGroupDescribeResponse", 1),
     ("DescribeShareGroupOffsetsRequest", 1),
     ("DescribeShareGroupOffsetsResponse", 1),
 ];
@@ -58,12 +66,14 @@ fn every_served_version_is_compared() {
     let mut lacking = Vec::new();
     for served in SERVED {
         let of_api = codecs.iter().filter(|codec| codec.schema.key == served.key.code());
-        let of_api: Vec<_> = of_api.filter(|codec| codec.reference.is_some()).collect();
+        // The records of coordinators have keys of their own.
+        let names = ["Request", "Response"].map(|it| format!("{}{it}", served.key));
+        let of_api: Vec<_> = of_api.filter(|codec| names.contains(&codec.schema.name)).collect();
         assert_eq!(of_api.len(), 2, "{} has a request and a response", served.key);
         for version in served.min..=served.max {
             for codec in &of_api {
-                let reference = codec.reference.as_ref().unwrap();
-                if !shared_versions(codec, reference).contains(&version) {
+                let reference = codec.reference.as_ref();
+                if !reference.is_some_and(|it| shared_versions(codec, it).contains(&version)) {
                     lacking.push((codec.schema.name.as_str(), version));
                 }
             }

@@ -38,7 +38,7 @@ fn api_versions_lists_the_supported_apis() {
     assert!(!find_supported_api(ApiKey::Produce).unwrap().supports_version(2));
     assert_eq!(row(ApiKey::Fetch), Some((4, 18)));
     assert_eq!(row(ApiKey::SaslHandshake), Some((0, 1)));
-    assert_eq!(row(ApiKey::StreamsGroupHeartbeat), None);
+    assert_eq!(row(ApiKey::StreamsGroupTopologyDescriptionUpdate), None);
     assert_eq!(api_versions_response().api_keys.len(), SERVED.len());
 }
 

@@ -19,8 +19,14 @@ pub(crate) fn record_case(session: &mut Session, seed: u64) -> Result<TestCase> 
     let text = std::fs::read_to_string(REQUESTS).context(REQUESTS)?.replace('@', &prefix);
     let (setup, probes) = text.split_once("\n---\n").context("expected two sections")?;
     for api in SERVED.iter().map(|it| it.key) {
-        let is_open =
-            matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate);
+        let is_open = matches!(
+            api,
+            ApiKey::ApiVersions
+                | ApiKey::SaslHandshake
+                | ApiKey::SaslAuthenticate
+                | ApiKey::GetTelemetrySubscriptions
+                | ApiKey::PushTelemetry
+        );
         ensure!(
             is_open || probes.contains(&format!("\n{} ", api.name())),
             "{REQUESTS} lacks {api}"

@@ -47,7 +47,7 @@ pub struct GroupMemberSpec {
     pub stay_ms: u64,
 }
 
-/// The type of a group member. All but `Classic` use the consumer protocol of KIP-848.
+/// The type of a group member. From `Uniform` to `Static`, they use the consumer protocol of KIP-848.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberKind {
     Classic,
@@ -55,16 +55,33 @@ pub enum MemberKind {
     Range,
     Regex,
     Static,
+    /// A stream thread whose topology has no store.
+    Stateless,
+    /// A stream thread whose tasks have a changelog, and standbys.
+    Stateful,
+    StaticStateful,
 }
 
 impl MemberKind {
-    pub const NAMES: [(Self, &'static str); 5] = [
+    pub const CONSUMERS: [Self; 4] = [Self::Uniform, Self::Range, Self::Regex, Self::Static];
+    pub const NAMES: [(Self, &'static str); 8] = [
         (Self::Classic, "classic"),
         (Self::Uniform, "uniform"),
         (Self::Range, "range"),
         (Self::Regex, "regex"),
         (Self::Static, "static"),
+        (Self::Stateless, "stateless"),
+        (Self::Stateful, "stateful"),
+        (Self::StaticStateful, "static-stateful"),
     ];
+
+    pub fn is_stream_thread(self) -> bool {
+        matches!(self, Self::Stateless | Self::Stateful | Self::StaticStateful)
+    }
+
+    pub fn is_static(self) -> bool {
+        matches!(self, Self::Static | Self::StaticStateful)
+    }
 }
 
 impl GroupMemberSpec {

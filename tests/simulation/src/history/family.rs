@@ -44,6 +44,8 @@ pub enum FaultFamily {
     Outage,
     /// Tiered topics meet faults of the bucket, lost disks, deletions and metadata recoveries.
     Tier,
+    /// The threads of a streams application join and leave while servers and links fail.
+    Streams,
 }
 
 impl FaultFamily {
@@ -136,6 +138,7 @@ impl FaultFamily {
                 Mutant::JoinWithoutSnapshot,
                 Mutant::IgnoreOwner,
             ],
+            Self::Streams => &[Mutant::AssignTaskBeforeRevocation, Mutant::AcceptFormerTaskOwner],
         }
     }
 
@@ -163,6 +166,7 @@ impl FaultFamily {
             Self::Mirror => &["caught-up", "failover"],
             Self::Outage => &["unclean-recovery"],
             Self::Tier => &["read-from-tier"],
+            Self::Streams => &["task-revoked", "standby-task"],
         }
     }
 }

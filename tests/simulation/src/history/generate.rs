@@ -144,6 +144,7 @@ fn generate_scenario(seed: u64, family: Option<FaultFamily>) -> History {
         true if family == Some(FaultFamily::Tier) => {
             tiers::generate(&mut first, seed, is_recommended)
         }
+        true if family == Some(FaultFamily::Streams) => streams_scenario(&mut first, seed),
         true => storage::generate(&mut first, seed, family, is_recommended),
         false => three_broker_scenario(seed),
     };
@@ -160,8 +161,10 @@ fn generate_scenario(seed: u64, family: Option<FaultFamily>) -> History {
         history.overlap |= first.one_in(OVERLAP_ONE_IN);
     }
     let mut rng = ScenarioRng(Random::new(seed ^ 0xa54f_f53a_5f1d_36f1));
-    let needs_latest_level =
-        history.share_groups().next().is_some() || history.mirror.is_some() || history.has_bucket();
+    let needs_latest_level = history.share_groups().next().is_some()
+        || history.mirror.is_some()
+        || history.has_bucket()
+        || family == Some(FaultFamily::Streams) && is_storage;
     if rng.one_in(UPGRADES_ONE_IN) && !is_recommended && !needs_latest_level {
         upgrades::add_old_feature_level(&mut rng, &mut history);
     }
@@ -212,6 +215,14 @@ fn three_broker_scenario(seed: u64) -> History {
         &mut history,
         random_clients,
     );
+    history
+}
+
+/// A streams application, under the random faults of a cluster of three brokers.
+fn streams_scenario(rng: &mut ScenarioRng, seed: u64) -> History {
+    let mut history = rng.random_history(seed);
+    history.clients.truncate(1);
+    workloads::add_streams_workload(rng, &mut history);
     history
 }
 

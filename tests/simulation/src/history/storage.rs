@@ -159,9 +159,11 @@ impl FamilyParameters {
                 ],
                 ..replicated
             },
-            FaultFamily::Links | FaultFamily::Queue | FaultFamily::Mirror | FaultFamily::Outage => {
-                any
-            }
+            FaultFamily::Links
+            | FaultFamily::Queue
+            | FaultFamily::Mirror
+            | FaultFamily::Outage
+            | FaultFamily::Streams => any,
             FaultFamily::Tier => Self {
                 kinds: &[
                     StorageFaultKind::Kill,

@@ -252,34 +252,14 @@ fn kill_stalled_leaders(
 /// Adds classic and KIP-848 members that join and leave one group, converting it between the two
 /// protocols.
 fn add_group_workload(rng: &mut ScenarioRng, history: &mut History) {
-    for (key, value) in [
-        ("session.timeout.ms", GroupMemberSpec::SESSION_MS),
-        ("heartbeat.interval.ms", GroupMemberSpec::HEARTBEAT_MS),
-    ] {
-        history.set_server_setting(&format!("group.consumer.min.{key}"), value);
-        history.set_server_setting(&format!("group.consumer.{key}"), value);
-    }
-    if rng.one_in(3) {
-        compact_internal_topics(history);
-    }
-    let (topic, partitions) = ("c".to_owned(), rng.between(2, 4) as i32);
-    add_topic(rng, history, &topic, partitions, Vec::new());
+    let (topic, partitions) = prepare_group(rng, history, "consumer");
     let is_mixed = rng.one_in(2);
     for _ in 0..rng.between(2, 4) {
         let kind = match is_mixed && rng.one_in(2) {
             true => MemberKind::Classic,
-            false => rng.one_of(&MemberKind::NAMES[1..]).0,
+            false => *rng.one_of(&MemberKind::CONSUMERS),
         };
-        let times = rng.between(1, 2);
-        let stay_ms = rng.between(1_000, 4_000) / times;
-        let member = GroupMemberSpec { group: "k".into(), topic: topic.clone(), kind, stay_ms };
-        add_idempotent_client(
-            history,
-            vec![
-                wait(rng.below(1_500)),
-                step(ClientOperation::Subscribe(member), times as u32, 100),
-            ],
-        );
+        add_member(rng, history, &topic, kind);
     }
     let mut changes = vec![wait(rng.below(3_000))];
     match rng.below(4) {
@@ -293,16 +273,66 @@ fn add_group_workload(rng: &mut ScenarioRng, history: &mut History) {
         _ => {}
     }
     add_idempotent_client(history, changes);
+    add_coordinator_fault(rng, history, ApiKey::ConsumerGroupHeartbeat);
+}
+
+/// Adds the threads of a streams application, which share two processes.
+pub(super) fn add_streams_workload(rng: &mut ScenarioRng, history: &mut History) {
+    let (topic, partitions) = prepare_group(rng, history, "streams");
+    history.set_server_setting("group.streams.initial.rebalance.delay.ms", rng.below(2) * 500);
+    history.set_server_setting("group.streams.assignment.interval.ms", rng.below(2) * 400);
+    history.set_server_setting("group.streams.num.standby.replicas", rng.below(2));
+    let is_stateless = rng.one_in(3);
+    let kinds = match is_stateless {
+        true => &[MemberKind::Stateless][..],
+        false => &[MemberKind::Stateful, MemberKind::Stateful, MemberKind::StaticStateful],
+    };
+    for _ in 0..rng.between(2, 4) {
+        let kind = *rng.one_of(kinds);
+        add_member(rng, history, &topic, kind);
+    }
+    // A changelog would have too few partitions.
+    if is_stateless {
+        let grow = ClientOperation::AddPartitions { topic, count: partitions + 1 };
+        add_idempotent_client(history, vec![wait(rng.below(3_000)), once(grow)]);
+    }
+    add_coordinator_fault(rng, history, ApiKey::StreamsGroupHeartbeat);
+}
+
+/// Shortens the timeouts of a group protocol. Returns a new topic and its partition count.
+fn prepare_group(rng: &mut ScenarioRng, history: &mut History, protocol: &str) -> (String, i32) {
+    for (key, value) in [
+        ("session.timeout.ms", GroupMemberSpec::SESSION_MS),
+        ("heartbeat.interval.ms", GroupMemberSpec::HEARTBEAT_MS),
+    ] {
+        history.set_server_setting(&format!("group.{protocol}.min.{key}"), value);
+        history.set_server_setting(&format!("group.{protocol}.{key}"), value);
+    }
+    if rng.one_in(3) {
+        compact_internal_topics(history);
+    }
+    let (topic, partitions) = ("c".to_owned(), rng.between(2, 4) as i32);
+    add_topic(rng, history, &topic, partitions, Vec::new());
+    (topic, partitions)
+}
+
+fn add_member(rng: &mut ScenarioRng, history: &mut History, topic: &str, kind: MemberKind) {
+    let times = rng.between(1, 2);
+    let stay_ms = rng.between(1_000, 4_000) / times;
+    let member = GroupMemberSpec { group: "k".into(), topic: topic.into(), kind, stay_ms };
+    add_idempotent_client(
+        history,
+        vec![wait(rng.below(1_500)), step(ClientOperation::Subscribe(member), times as u32, 100)],
+    );
+}
+
+/// May kill a coordinator, or delay the responses to the heartbeats of `api`.
+fn add_coordinator_fault(rng: &mut ScenarioRng, history: &mut History, api: ApiKey) {
     let at_ms = rng.below(2_500);
     match rng.below(4) {
         0 => kill_leader_with_unreplicated_tail(rng, history, at_ms),
         1 => {
-            let delayed = DelayedConnections {
-                count: 2,
-                api: ApiKey::ConsumerGroupHeartbeat,
-                responses: true,
-                on: None,
-            };
+            let delayed = DelayedConnections { count: 2, api, responses: true, on: None };
             add_fault(
                 history,
                 at_ms,

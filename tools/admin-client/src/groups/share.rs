@@ -10,11 +10,11 @@ use kafka::messages::{
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
 };
 
-use super::{Group, GroupOffsets, Member};
+use super::{Group, GroupOffsets, Member, found_unless_other_type};
 use crate::Destination::GroupCoordinator;
 use crate::outcomes::require_each;
 use crate::share_consumer::LEAVE_EPOCH;
-use crate::{Client, ClientError, PartitionName, RoutedResponse, check_error_code};
+use crate::{Client, PartitionName, RoutedResponse, check_error_code};
 
 /// The group type of share groups.
 pub const SHARE: &str = "share";
@@ -40,19 +40,12 @@ impl Client {
         let code =
             |it: &ShareGroupDescribeResponse| it.groups.first().map_or(0, |it| it.error_code);
         let routed = self.call_with_retries(GroupCoordinator(group), &request, code).await;
-        let RoutedResponse { broker: coordinator, response, .. } = match routed {
-            Err(error) if matches!(error.downcast_ref(), Some(ClientError::Unsupported { .. })) => {
-                return Ok(None);
-            }
-            routed => routed?,
+        let Some(RoutedResponse { broker: coordinator, response, .. }) =
+            found_unless_other_type(routed, code)?
+        else {
+            return Ok(None);
         };
         let found = response.groups.first().context("the response does not include the group")?;
-        if let ErrorCode::GroupIdNotFound
-        | ErrorCode::UnsupportedVersion
-        | ErrorCode::InvalidGroupId = found.error_code.into()
-        {
-            return Ok(None);
-        }
         let what = format!("cannot describe group '{group}'");
         check_error_code(what, found.error_code, found.error_message.as_deref())?;
         let members = found.members.iter().map(|member| {
@@ -66,6 +59,7 @@ impl Client {
                 partitions: partitions.collect(),
                 instance_id: None,
                 reconciliation: None,
+                tasks: None,
             }
         });
         Ok(Some(Group {

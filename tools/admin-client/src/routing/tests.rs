@@ -124,6 +124,12 @@ impl MockBrokers {
                 let groups = vec![with!(share_group_describe::DescribedGroup { error_code })];
                 encode(header, with!(ShareGroupDescribeResponse { groups }))
             }
+            ApiKey::StreamsGroupDescribe => {
+                let error_code =
+                    if id == owner { ErrorCode::GroupIdNotFound.code() } else { coordinator };
+                let groups = vec![with!(streams_group_describe::DescribedGroup { error_code })];
+                encode(header, with!(StreamsGroupDescribeResponse { groups }))
+            }
             ApiKey::DescribeGroups => {
                 let groups = vec![with!(describe_groups::DescribedGroup {
                     error_code: coordinator,

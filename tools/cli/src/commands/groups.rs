@@ -1,9 +1,9 @@
-//! `janus groups`: consumer groups and share groups, their members, their offsets and how far they lag.
+//! `janus groups`: consumer, share and streams groups, their members, their offsets and how far they lag.
 
 use std::collections::BTreeMap;
 
 use admin_client::Position;
-use admin_client::groups::{Group, OffsetReset, SHARE, partition_names};
+use admin_client::groups::{Group, OffsetReset, SHARE, STREAMS, partition_names};
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -13,7 +13,7 @@ use util::words::plain_count_with_noun;
 use crate::arguments::GlobalOptions;
 use crate::output::{Output, Table};
 
-/// List, describe and delete consumer groups and share groups; reset their offsets
+/// List, describe and delete consumer, share and streams groups; reset their offsets
 #[derive(Debug, Subcommand)]
 pub(crate) enum Groups {
     List(List),
@@ -129,6 +129,7 @@ impl Describe {
         let group = common.connect().await?.describe_group(&self.group).await?;
         Ok(common.output().print_json_or_table(&group, || match self.members {
             true if group.group_type == "consumer" => member_table_with_target_assignment(&group),
+            true if group.group_type == STREAMS => member_table_with_tasks(&group),
             true => member_table(&group),
             false => offset_table(&group),
         })?)
@@ -177,6 +178,23 @@ fn member_table_with_target_assignment(group: &Group) -> Table {
             partition_names(&progress.target_partitions).join(","),
             progress.epoch.to_string(),
             progress.protocol.to_owned(),
+        ]);
+    }
+    set_title_and_footer(&mut table, group);
+    table
+}
+
+fn member_table_with_tasks(group: &Group) -> Table {
+    let mut table = Table::new(["member", "client", "host", "process", "active", "standby"]);
+    for it in &group.members {
+        let Some(tasks) = &it.tasks else { continue };
+        table.add_row([
+            it.id.clone(),
+            it.client_id.clone(),
+            it.host.clone(),
+            tasks.process_id.clone(),
+            tasks.active_tasks.join(","),
+            tasks.standby_tasks.join(","),
         ]);
     }
     set_title_and_footer(&mut table, group);

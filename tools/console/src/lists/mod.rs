@@ -1,10 +1,11 @@
-//! The console's lists of groups, transactions, mirrors, users and ACLs. Each list is filtered,
-//! limited in length, and reports why it may be incomplete.
+//! The console's lists of groups, transactions, clients, mirrors, users and ACLs. Each list is
+//! filtered, limited in length, and reports why it may be incomplete.
 //!
 //! A list is fetched only while a page shows it. Brokers silently omit entries that the principal
 //! may not describe, so a list also reports when that may have happened.
 
 mod access;
+mod clients;
 mod groups;
 mod mirrors;
 mod transactions;

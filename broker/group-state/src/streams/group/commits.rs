@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use mutants::Mutant;
+
 use super::StreamsGroup;
-use crate::GroupError;
 use crate::request::CommitOffsets;
-use crate::streams::task::{TaskId, TaskRole};
+use crate::stream_task::{TaskId, TaskRole};
+use crate::{GroupError, Name};
 
 impl StreamsGroup {
     /// Validates an OffsetCommit or TxnOffsetCommit request.
@@ -34,13 +36,22 @@ impl StreamsGroup {
                 // if the task has another owner, which would process the same records again.
                 || epoch == current.epoch && !(is_transactional && tasks().any(has_owner))
         };
-        if epoch <= current.epoch && BTreeSet::from_iter(partitions).into_iter().all(may_commit) {
+        if epoch <= current.epoch && BTreeSet::from_iter(partitions).into_iter().all(may_commit)
+            || mutants::active(Mutant::AcceptFormerTaskOwner)
+        {
             Ok(())
         } else if commit.knows_member_epochs() {
             Err(GroupError::StaleMemberEpoch)
         } else {
             Err(GroupError::IllegalGeneration)
         }
+    }
+
+    /// Validates the member epoch of an OffsetFetch request.
+    pub fn validate_fetch(&self, member_id: &Name, epoch: i32) -> Result<(), GroupError> {
+        self.validate_member(member_id, None)?;
+        let is_current = epoch == self.state.current_assignment(member_id).epoch;
+        if is_current { Ok(()) } else { Err(GroupError::StaleMemberEpoch) }
     }
 
     /// Whether a running application reads the topic, so that its offsets must be kept.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{StreamsContext, StreamsGroup, TopicCheck};
+use crate::reply::StreamsError;
 use crate::request::{JOIN_EPOCH, STATIC_LEAVE_EPOCH};
-use crate::streams::assignor::AssignmentSpec;
+use crate::stream_task::{TaskId, TaskOffsets, Tasks};
 use crate::streams::change::{CurrentTasks, Member, StreamsChange};
-use crate::streams::endpoints::Endpoints;
-use crate::streams::messages::{Status, StreamsError, StreamsHeartbeat, StreamsHeartbeatReply};
 use crate::streams::reconcile::{is_taken, next_assignment};
-use crate::streams::task::{TaskId, TaskOffsets, Tasks};
-use crate::streams::topology::Topology;
+use crate::streams_messages::{Endpoints, Status, StreamsHeartbeat, StreamsHeartbeatReply};
+use crate::task_assignor::AssignmentSpec;
+use crate::topology::Topology;
 use crate::{GroupError, Name};
 
 /// The most task offsets that are kept for a member. They only guide the assignor.
@@ -65,6 +65,7 @@ impl StreamsGroup {
             statuses: self.statuses(id, &topics),
             endpoints: Some(self.endpoints(&topics))
                 .filter(|it| it.epoch != request.endpoints_epoch),
+            ..StreamsHeartbeatReply::default()
         })
     }
 

@@ -11,6 +11,7 @@ mod offsets;
 mod producers;
 mod queues;
 mod reads;
+mod streams;
 mod topics;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,8 @@ use crate::session::{Request, Session, TestCase, TestStep};
 const OPERATIONS: usize = 100;
 /// The share of the episodes that test a share group.
 const QUEUE_PERCENT: u32 = 15;
+/// Every so many episodes, one tests a streams group.
+const STREAMS_EVERY: u64 = 12;
 const ODD_PERCENT: u32 = 5;
 const TIMEOUT_MS: i64 = 30_000;
 /// The session, rebalance and transaction timeout, long enough that none expires during a test.
@@ -75,7 +78,7 @@ pub(crate) fn record_case(session: &mut Session, seed: u64) -> Result<TestCase> 
         fetch_session: None,
         producers: Default::default(),
     };
-    match workload.run() {
+    match workload.run(seed) {
         // End this test case early on an I/O error such as a timeout. After some invalid requests,
         // Kafka never responds or never completes a transaction.
         Err(error) if error.is::<std::io::Error>() => {
@@ -91,12 +94,14 @@ fn succeeded(response: &Value) -> bool {
 }
 
 impl Workload<'_> {
-    fn run(&mut self) -> Result<()> {
+    fn run(&mut self, seed: u64) -> Result<()> {
         let topics = ["a", "b"]
             .map(|it| json!({"Name": self.prefixed_name(it), "NumPartitions": 2, "ReplicationFactor": 1}));
         self.call_with_versions("CreateTopics", 2..=4, json!({"Topics": topics}))?;
         self.refresh_topics()?;
-        if self.chance(QUEUE_PERCENT) {
+        if seed.is_multiple_of(STREAMS_EVERY) {
+            return self.run_streams_group();
+        } else if self.chance(QUEUE_PERCENT) {
             return self.run_queue();
         }
         self.create_group()?;

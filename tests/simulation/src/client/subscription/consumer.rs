@@ -1,4 +1,4 @@
-//! The consumer protocol of KIP-848.
+//! The consumer protocol of KIP-848, and what the streams protocol has in common with it.
 
 use std::collections::BTreeSet;
 
@@ -27,18 +27,26 @@ impl Subscriber<'_> {
         let revoked =
             before.iter().find(|old| acknowledged.union(&self.owned).all(|it| it.1 != old.1));
         if let Some((_, index)) = revoked.filter(|_| self.epoch > epoch) {
+            if self.config.kind.is_stream_thread() {
+                self.client.evidence.borrow_mut().reached.add("task-revoked");
+            }
             self.check_fenced_commit(*index, epoch).await;
         }
         Ok(())
     }
 
     pub(super) async fn consumer_leave(&mut self) -> Result<(), RequestError> {
-        let epoch =
-            if self.config.kind == MemberKind::Static { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
+        let epoch = if self.config.kind.is_static() { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
+        if self.config.kind.is_stream_thread() {
+            return self.streams_leave(epoch).await;
+        }
         self.send_heartbeat(self.minimal_request(epoch)).await.map(drop)
     }
 
     async fn exchange_heartbeat(&mut self) -> Result<(), RequestError> {
+        if self.config.kind.is_stream_thread() {
+            return self.exchange_streams_heartbeat().await;
+        }
         let request = match std::mem::take(&mut self.is_in_sync) {
             true => self.minimal_request(self.epoch),
             false => self.full_request(),

@@ -1,10 +1,11 @@
-//! A simulated consumer group member, using the classic protocol or that of KIP-848.
+//! A simulated consumer group member, using the classic, the consumer or the streams protocol.
 //!
 //! A member stays in the group beyond its configured time (`stay_ms`) until every partition has an
 //! owner, which verifies that the rebalance completes.
 
 mod classic;
 mod consumer;
+mod streams;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use kafka::messages::create_partitions::CreatePartitionsTopic;
 use kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka::messages::{CreatePartitionsRequest, OffsetCommitRequest};
 use kafka::{ErrorCode, Str};
-use metadata::features::GROUP_VERSION;
+use metadata::features::{GROUP_VERSION, STREAMS_VERSION};
 use tokio::time::sleep;
 
 use super::Client;
@@ -31,6 +32,8 @@ struct Subscriber<'a> {
     /// The member epoch or generation, or 0 if the member has to join.
     epoch: i32,
     owned: BTreeSet<LogId>,
+    /// The partitions of a stream thread's standby tasks.
+    standbys: BTreeSet<LogId>,
     /// The earliest time at which the coordinator may evict this member.
     session_end: Time,
     /// Whether the next heartbeat may omit the fields that have not changed.
@@ -42,7 +45,7 @@ struct Subscriber<'a> {
 impl Client {
     pub(super) async fn run_group_member(&mut self, config: &GroupMemberSpec) {
         let is_classic = config.kind == MemberKind::Classic;
-        let is_enabled = is_classic || self.enable_feature(GROUP_VERSION, 1).await;
+        let is_enabled = self.enable_protocol(config.kind).await;
         let id = if is_classic {
             Str::new()
         } else {
@@ -54,6 +57,7 @@ impl Client {
             id,
             epoch: 0,
             owned: BTreeSet::new(),
+            standbys: BTreeSet::new(),
             session_end: 0,
             is_in_sync: false,
             known_partitions: Vec::new(),
@@ -64,6 +68,11 @@ impl Client {
             member.client.report_feature_gate_bypass("ConsumerGroupHeartbeat");
         }
         member.leave().await;
+    }
+
+    async fn enable_protocol(&mut self, kind: MemberKind) -> bool {
+        let feature = if kind.is_stream_thread() { STREAMS_VERSION } else { GROUP_VERSION };
+        kind == MemberKind::Classic || self.enable_feature(feature, 1).await
     }
 
     pub(super) async fn add_partitions(&mut self, topic: &str, count: i32) {
@@ -89,9 +98,9 @@ impl Subscriber<'_> {
         let GroupMemberSpec { group, kind, stay_ms, .. } = self.config;
         let until = now() + stay_ms * MILLISECOND;
         self.client.evidence.borrow_mut().ownership_entry(group).changed = now();
-        // Enable `group.version` on every iteration, because a recovery from outdated metadata can
+        // Enable the protocol on every iteration, because a recovery from outdated metadata can
         // disable it.
-        while *kind == MemberKind::Classic || self.client.enable_feature(GROUP_VERSION, 1).await {
+        while self.client.enable_protocol(*kind).await {
             let result = match kind {
                 MemberKind::Classic => self.classic_heartbeat().await,
                 _ => self.consumer_heartbeat().await,
@@ -159,7 +168,7 @@ impl Subscriber<'_> {
             _ => self.consumer_leave().await,
         };
         self.log_event("left".into());
-        if result.is_ok() && epoch > 0 && self.config.kind != MemberKind::Static {
+        if result.is_ok() && epoch > 0 && !self.config.kind.is_static() {
             self.check_fenced_commit(0, epoch).await;
         }
     }
@@ -211,10 +220,14 @@ impl Subscriber<'_> {
             partitions,
             self.session_end,
         );
+        if self.config.kind.is_stream_thread() {
+            self.record_open_stores();
+        }
     }
 
     /// Revokes all partitions before rejoining.
     fn reset_membership(&mut self) {
+        self.standbys.clear();
         self.record_ownership(BTreeSet::new(), 0);
         (self.epoch, self.session_end) = (0, 0);
     }

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use kafka::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerProtocolSubscription, HeartbeatRequest,
-    JoinGroupRequest, LeaveGroupRequest, ShareGroupHeartbeatRequest, SyncGroupRequest,
+    JoinGroupRequest, LeaveGroupRequest, ShareGroupHeartbeatRequest, StreamsGroupHeartbeatRequest,
+    SyncGroupRequest,
 };
 use kafka::{ApiKey, Data, Decoder, Message, Str};
 
@@ -52,6 +53,17 @@ pub(super) fn events_of_request(
             let request = ShareGroupHeartbeatRequest::decode(body, id.version)?;
             modern(&request.group_id, request.member_epoch, request.subscribed_topic_names)
         }
+        ApiKey::StreamsGroupHeartbeat => {
+            let request = StreamsGroupHeartbeatRequest::decode(body, id.version)?;
+            let inputs = request.topology.map(|topology| {
+                let inputs = topology.subtopologies.into_iter().flat_map(|it| {
+                    let repartitioned = it.repartition_source_topics.into_iter().map(|it| it.name);
+                    it.source_topics.into_iter().chain(repartitioned)
+                });
+                inputs.collect()
+            });
+            modern(&request.group_id, request.member_epoch, inputs)
+        }
         _ => (None, None),
     })
 }
@@ -66,6 +78,9 @@ pub(super) fn is_confirmation(id: &RequestId, frame: &Bytes) -> Result<bool> {
         }
         ApiKey::ShareGroupHeartbeat => {
             id.decode_response::<ShareGroupHeartbeatRequest>(frame)?.error_code
+        }
+        ApiKey::StreamsGroupHeartbeat => {
+            id.decode_response::<StreamsGroupHeartbeatRequest>(frame)?.error_code
         }
         _ => return Ok(false),
     };

@@ -207,7 +207,7 @@ fn check_count(topic: &Name, expected: i32, found: i32) -> Result<(), NotReady> 
 }
 
 /// Lists the first few topics, so that a status stays short.
-pub(in crate::streams) fn summarize<'a>(topics: impl ExactSizeIterator<Item = &'a Name>) -> String {
+pub(crate) fn summarize<'a>(topics: impl ExactSizeIterator<Item = &'a Name>) -> String {
     const LISTED_MAX: usize = 5;
     let unlisted = topics.len().saturating_sub(LISTED_MAX);
     let listed = Vec::from_iter(topics.take(LISTED_MAX).map(|it| &**it)).join(", ");

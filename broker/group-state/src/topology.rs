@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka::ErrorCode;
 
 use crate::Name;
-pub(super) use configured::summarize;
+pub(crate) use configured::summarize;
 pub use configured::{ConfiguredSubtopology, ConfiguredTopology, INPUT_PARTITIONS_MAX, NotReady};
 
 /// Every assignment repeats the ids of its subtopologies. Kafka Streams uses decimal numbers.

@@ -21,9 +21,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::task::{TaskId, TaskOffsets, TaskRole, Tasks};
-use super::topology::ConfiguredTopology;
 use crate::Name;
+use crate::stream_task::{TaskId, TaskOffsets, TaskRole, Tasks};
+use crate::topology::ConfiguredTopology;
 use loads::Loads;
 
 /// The input of the assignor. It is cheap to build, because it shares the large sets with the group.
@@ -48,7 +48,7 @@ pub struct MemberSpec {
 /// A task, at the index that is its number. The tasks of a subtopology are consecutive.
 struct NumberedTask<'a> {
     subtopology: &'a Name,
-    /// The number of the subtopology's first task.
+    /// The index of the subtopology's first task in the list of all tasks.
     first: usize,
     is_stateful: bool,
 }
