@@ -24,6 +24,7 @@ RULES = {
     "record-foreign": 3,
     "record-uncommitted": 3,
     "write-rejected": 3,
+    "login-failed": 3,
     "output-missing": 3,
     "output-repeated": 3,
     "group-stuck": 3,

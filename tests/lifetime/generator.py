@@ -47,6 +47,7 @@ class Generator:
     def cluster(self) -> Step:
         choose = self.random.choice
         options = {"mode": choose(("raft", "zookeeper")), "balancing": choose(("on", "off"))}
+        options["kerberos"] = choose(("on", "off"))
         tiered = {"tiered": ",".join(self.random.sample(TIERABLE, choose((3, 5, len(TIERABLE)))))}
         # The level of the latest release, or that of the programs, which tiered topics need.
         options |= tiered if "tier" in self.features else choose(({"level": "5"}, {}, tiered))

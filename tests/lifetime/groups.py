@@ -129,8 +129,8 @@ class Group(Application):
 
 
 class ConsumerGroup(Group):
-    def __init__(self, world: "World", protocol: str) -> None:
-        super().__init__(world, f"shop.{protocol}", EVENTS)
+    def __init__(self, world: "World", protocol: str, name: str = "") -> None:
+        super().__init__(world, name or f"shop.{protocol}", EVENTS)
         self.protocol = protocol
 
     def join(self) -> Consumer:

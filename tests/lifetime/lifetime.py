@@ -30,7 +30,8 @@ def patterns(step: Step) -> dict[str, str]:
     """The options that the player does not compare with an operation's choices, as regular expressions."""
     applications, topic = World(Path(), 0, {}).applications, "|".join(map(re.escape, TOPICS))
     if step.name == "cluster":
-        general = {"mode": "raft|zookeeper", "level": r"\d+", "balancing": "on|off", "denied": f"(({topic}),?)*"}
+        general = {"mode": "raft|zookeeper", "level": r"\d+", "denied": f"(({topic}),?)*"}
+        general |= dict.fromkeys(("balancing", "kerberos"), "on|off")
         tiered = {"tiered": f"(({'|'.join(map(re.escape, TIERABLE))}),?)*"}
         return general | tiered | dict.fromkeys(TOPICS, "[1-9]x[23]")
     if step.name in applications:

@@ -15,11 +15,14 @@ import re
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import closing
 
 from applications import DEAD_LETTERS, INVOICES, ORDERS, STOCK
 from clients import Contents, read
 from failures import Failure, FatalFailure
+from harness.gss import SecurityContext
 from harness.programs import attempt, binary
+from harness.protocol import ResponseError
 from notes import Fate, Fetched, Notes, Record, Topic
 from sites import Site
 from world import TOPICS, World
@@ -131,6 +134,19 @@ def check_denials(world: World, site: Site) -> Iterator[Finding]:
                 yield failure, functools.partial(denials.pop, topic)
 
 
+def check_tickets(site: Site) -> Iterator[Finding]:
+    if not (site.kerberos_entry and site.is_up):
+        return
+    for address in site.bootstrap.split(","):
+        try:
+            with closing(site.connect(address)) as broker:
+                context = SecurityContext()
+                broker.start_login("GSSAPI")
+                broker.authenticate(context.answer(broker.authenticate(context.ticket)))
+        except (OSError, ResponseError) as error:
+            yield Failure("login-failed", f"the guest's ticket fails on {address}: {error}"), None
+
+
 def settle(world: World, check: Callable[[], list[Finding]]) -> None:
     deadline = time.monotonic() + SETTLING_TIME
     while (findings := check()) and time.monotonic() < deadline:
@@ -152,5 +168,6 @@ def judge(world: World) -> None:
     world.flush()
     settle(world, lambda: check_records(world))
     settle(world, lambda: [*check_denials(world, world.active), *check_denials(world, world.standby)])
+    settle(world, lambda: [*check_tickets(world.active), *check_tickets(world.standby)])
     for application in world.applications.values():
         application.check()

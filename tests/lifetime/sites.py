@@ -10,6 +10,7 @@ from pathlib import Path
 
 from harness.local import LocalCluster
 from harness.programs import write_properties
+from harness.protocol import Connection
 from harness.waiting import within
 
 # In seconds. Only a failing step waits this long.
@@ -29,6 +30,10 @@ SETTINGS = {
     "group.share.assignment.interval.ms": "0",
     "group.share.heartbeat.interval.ms": "300",
     "group.share.min.heartbeat.interval.ms": "300",
+    "group.streams.assignment.interval.ms": "0",
+    "group.streams.heartbeat.interval.ms": "500",
+    "group.streams.initial.rebalance.delay.ms": "0",
+    "group.streams.min.heartbeat.interval.ms": "500",
     "leader.imbalance.check.interval.seconds": "5",
     "log.cleaner.backoff.ms": "1000",
     "log.retention.check.interval.ms": "1000",
@@ -83,6 +88,8 @@ class Site(LocalCluster):
         self.last_status: dict = {}
         # The id of the backup from which the whole site was last restored.
         self.restored_from = ""
+        # The brokers' JAAS entry, if clients can also log in with Kerberos.
+        self.kerberos_entry = ""
 
     def spawn(self, words: str, user: str = "admin", **streams) -> subprocess.Popen:
         login = [] if user == "admin" else ["--command-config", self.java_properties(user)]
@@ -105,7 +112,10 @@ class Site(LocalCluster):
         if self.has_bucket:
             self.bucket.mkdir(exist_ok=True)
             settings |= TIER_SETTINGS | {"janus.remote.url": f"file://{self.bucket}"}
-        self.start(options + "".join(f" --set {key}={value}" for key, value in settings.items()))
+        if self.kerberos_entry:
+            settings["listener.name.client.sasl.enabled.mechanisms"] = "SCRAM-SHA-512,GSSAPI"
+            settings["listener.name.client.gssapi.sasl.jaas.config"] = self.kerberos_entry
+        self.start(options, *(f"--set={key}={value}" for key, value in settings.items()))
         self.is_up = True
         self.status()
 
@@ -168,6 +178,9 @@ class Site(LocalCluster):
         # The defaults would wait a minute for a broker that hangs.
         config |= {"socket.timeout.ms": 10_000, "socket.connection.setup.timeout.ms": 5000}
         return config if user == "admin" else config | {"sasl.username": user, "sasl.password": password}
+
+    def connect(self, address: str) -> Connection:
+        return Connection(address, ca_file=str(self.data / "security/ca.pem"))
 
 
 def target(server: str) -> str:

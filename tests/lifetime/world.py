@@ -26,10 +26,12 @@ from applications import (
 from clients import Layout, Writer, end_offsets, layout
 from failures import Failure
 from groups import ConsumerGroup, Workers
+from harness.kerberos import SERVICE, Realm
 from notes import Notes, Record, Snapshot
 from saved import SavedTopic
 from script import Options
 from sites import PASSWORD, Site
+from streams import StreamsGroup
 
 TOPICS = (EVENTS, STOCK, ORDERS, INVOICES, JOBS, DEAD_LETTERS, *OPTIONAL_TOPICS)
 TOPIC_CONFIGS = {
@@ -94,6 +96,7 @@ class World:
         self.failures: list[Failure] = []
         self.numbers = itertools.count(1)
         self.mirror: Mirror | None = None
+        self.realm: Realm | None = None
         self.backup = Backup(directory / "backup")
         # For each site, the topics that the user `guest` is denied, and since when.
         self.denials: dict[str, dict[str, int]] = {"east": {}, "west": {}}
@@ -111,6 +114,7 @@ class World:
             "pipeline": self.pipeline,
             "classic": ConsumerGroup(self, "classic"),
             "consumer": ConsumerGroup(self, "consumer"),
+            "streams": StreamsGroup(self),
             "workers": self.workers,
         }
 
@@ -123,6 +127,12 @@ class World:
     def start(self) -> None:
         """Creates the active site, and gives it a month of history."""
         level = self.options.get("level")
+        if self.options.get("kerberos") == "on":
+            self.realm = Realm(self.directory, self.port - 1)
+            for principal in (SERVICE, "guest"):
+                self.realm.add(principal)
+            self.realm.kinit("guest")
+            self.active.kerberos_entry = self.standby.kerberos_entry = self.realm.jaas(SERVICE)
         self.active.create(self.options.get("mode", "raft"), f"--feature janus.version={level}" if level else "")
         self.create_users(self.active)
         self.allow_guest()
@@ -236,3 +246,5 @@ class World:
             self.mirror.stop()
         for site in (self.active, self.standby):
             site.run("kill all")
+        if self.realm:
+            self.realm.stop()

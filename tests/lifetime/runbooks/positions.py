@@ -5,7 +5,7 @@ from execution import OUT_OF_ORDER, Execution
 from groups import Group
 from operations import grid, operation
 
-GROUPS = ("classic", "consumer", "workers")
+GROUPS = ("classic", "consumer", "streams", "workers")
 
 
 def stopped_group(step: Execution) -> Group:

@@ -185,7 +185,8 @@ def accept_loss(step: Execution) -> None:
             step.run("mode recover --accept-data-loss --yes")
         abort_hanging_transactions(step)
         # As in Kafka, a consumer group that is ahead of its log would skip the records that take the lost offsets.
-        for group, topic in (("shop.classic", EVENTS), ("shop.consumer", EVENTS), (Pipeline.GROUP, ORDERS)):
+        consumers = [(f"shop.{it}", EVENTS) for it in ("classic", "consumer", "streams")]
+        for group, topic in (*consumers, (Pipeline.GROUP, ORDERS)):
             # If the record of a member's leaving was lost, the group has that member for a session timeout.
             step.insist(f"groups reset-offsets {group} --topic {topic} --to earliest --execute", seconds=TIMEOUT + 45)
 

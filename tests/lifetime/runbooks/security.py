@@ -1,4 +1,4 @@
-"""ACLs, users, quotas and certificates."""
+"""ACLs, users, quotas, certificates and keytabs."""
 
 import socket
 import ssl
@@ -6,6 +6,7 @@ import ssl
 from applications import INVOICES, OPTIONAL_TOPICS, STOCK
 from clients import can_log_in, read
 from execution import Execution
+from harness.kerberos import SERVICE
 from operations import grid, operation
 from sites import Site
 from world import World
@@ -103,3 +104,11 @@ def renew(step: Execution) -> None:
     before = certificates(step.site)
     if step.command(f"security init --renew --out {step.site.data / 'security'}") and not step.site.problems():
         step.promise("every broker has a new certificate", lambda: not certificates(step.site) & before, seconds=30)
+
+
+@operation("renew keytab", lambda world: [{}] * bool(world.realm), is_command=False)
+def renew_keytab(step: Execution) -> None:
+    """The rules then log in with a ticket for the new key."""
+    step.world.realm.renew(SERVICE)
+    step.world.realm.kinit("guest")
+    step.has_succeeded = True

@@ -20,7 +20,7 @@ from script import Options
 from sites import TIMEOUT, Site
 from world import World
 
-CONSUMERS = ("classic", "consumer")
+CONSUMERS = ("classic", "consumer", "streams")
 GROUPS = (*(f"shop.{it}" for it in CONSUMERS), Pipeline.GROUP)
 # The notes can follow these back in time while all other topics stay as they are.
 REPLACEABLE = (EVENTS, STOCK, INVOICES, *OPTIONAL_TOPICS)

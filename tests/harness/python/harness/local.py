@@ -21,8 +21,8 @@ class LocalCluster:
     def janus(self, words: str, *more: str, stdin: str = "") -> str:
         return run(*self.command, *words.split(), *more, stdin=stdin, timeout=self.timeout)
 
-    def start(self, options: str) -> None:
-        self.bootstrap = json.loads(self.janus(f"up --detach --output json {options}"))["bootstrap"]
+    def start(self, options: str, *more: str) -> None:
+        self.bootstrap = json.loads(self.janus(f"up --detach --output json {options}", *more))["bootstrap"]
 
     @contextmanager
     def running(self, options: str = "") -> Iterator[None]:
