@@ -29,7 +29,7 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * The client of mirror.py and tiered.py. It stays in one JVM, so that its code is compiled when it counts.
+ * The client of the programs in this directory. It stays in one JVM, so that its code is compiled when it counts.
  *
  * <p>Each input line is a command, and gets one line with a number. A command starts with a cluster's bootstrap
  * servers, a list of topics, and the number of partitions of each.

@@ -19,6 +19,9 @@ from harness.waiting import wait_until
 
 TIMEOUT_S = 900
 CORES = len(os.sched_getaffinity(0))
+# The options of Kafka's start scripts.
+JAVA = ("java", "-Xms256m", "-Xmx2g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:MaxInlineLevel=15")
+JAVA += ("-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent")
 
 
 @dataclass

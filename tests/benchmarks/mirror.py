@@ -20,14 +20,11 @@ from servers import cluster, daemon, empty_directory, is_listening, send_signal
 
 from harness.local import LocalCluster
 from harness.programs import binary, location, write_properties
-from load import CORES, Figures, Load, Topics, client, machine, megabytes, reset_peak_memory
+from load import CORES, JAVA, Figures, Load, Topics, client, machine, megabytes, reset_peak_memory
 
 SOURCE = "localhost:7001"
 PARTITIONS = 12
 PREFAULTED_LEAD_BYTES = 64 << 20
-# The options of Kafka's start scripts.
-JAVA = ("java", "-Xms256m", "-Xmx2g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:MaxInlineLevel=15")
-JAVA += ("-XX:InitiatingHeapOccupancyPercent=35", "-XX:+ExplicitGCInvokesConcurrent")
 BROKER_SETTINGS = {
     "auto.create.topics.enable": "false",
     "broker.session.timeout.ms": "120000",

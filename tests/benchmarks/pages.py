@@ -175,6 +175,38 @@ def tiered_page(header: str, results: dict[str, Result]) -> dict[str, str]:
     return {"tiered-storage.md": "\n\n".join(sections) + "\n"}
 
 
+def streams_groups_page(header: str, results: dict[str, Result]) -> dict[str, str]:
+    report, peer = results["streams-groups"], "Kafka 4.4"
+    members = report["sizes"]["members"]
+    comparisons: list[Comparison] = [
+        (f"Settling {members} members and {10 * members:,} tasks, s", peer, "start", "janus", "kafka", ("at most", 1)),
+        (f"Settling after {members // 4} more have joined, s", peer, "growth", "janus", "kafka", ("at most", 1)),
+        ("Memory, MB", peer, "memory", "janus", "kafka", ("at most", 0.2)),
+        ("Purging the input of every task, s", peer, "purge", "janus", "kafka", None),
+    ]
+    sections = [
+        f"# Streams groups compared with Apache Kafka's\n\n{header}",
+        f"From `make bench-pages FLAGS='--only streams-groups'`, on {report['cores']} cores of {report['cpu']}.",
+        ratio_table(report["figures"], comparisons),
+    ]
+    return {"streams-groups.md": "\n\n".join(sections) + "\n"}
+
+
+def client_metrics_page(header: str, results: dict[str, Result]) -> dict[str, str]:
+    report = results["client-metrics"]
+    few, many = (f"{it * report['sizes']['clients']:,}" for it in (1, 10))
+    comparisons: list[Comparison] = [
+        (f"Throughput while {few} clients push, MB/s", "Without them", "rate", "pushing", "alone", ("at least", 0.95)),
+        (f"Memory for {many} instances, MB", "The stated bound", "memory", "instances", "bound", ("at most", 1)),
+    ]
+    sections = [
+        f"# Client metrics\n\n{header}",
+        f"From `make bench-pages FLAGS='--only client-metrics'`, on {report['cores']} cores of {report['cpu']}.",
+        ratio_table(report["figures"], comparisons),
+    ]
+    return {"client-metrics.md": "\n\n".join(sections) + "\n"}
+
+
 def failover_gaps(suite: Result) -> dict[str, list[list[float]]]:
     """The gaps of each experiment in each mode."""
     gaps = {}
@@ -231,6 +263,8 @@ def campaigns_page(header: str, results: dict[str, Result]) -> dict[str, str]:
 PARTS_OF_PAGES = {
     kafka_page: ["replay", "cluster"],
     share_groups_page: ["share-groups"],
+    streams_groups_page: ["streams-groups"],
+    client_metrics_page: ["client-metrics"],
     mirror_page: ["mirror", "mirror-overhead"],
     tiered_page: ["tiered"],
     modes_page: ["commits", "data-path", "failover", *SCALE_RUNS],

@@ -131,6 +131,8 @@ PARTS: dict[str, Callable[[Build], Result]] = {
     "cluster": bench(KAFKA, CLUSTER),
     "secure": bench(f"--secure {KAFKA}", "throughput-plain"),
     "share-groups": bench(KAFKA, "queue"),
+    "streams-groups": script("streams_groups"),
+    "client-metrics": script("client_metrics"),
     "mirror": script("mirror"),
     "mirror-overhead": mirror_overhead,
     "tiered": script("tiered", TESTS / "setup/seaweedfs"),
