@@ -12,7 +12,12 @@ tools: own-build
 
 ##@ Release
 
-# See docs/internals/releasing.md.
+# See docs/internals/releasing.md. FLAGS='--only fuzz mirror' runs only those checks, and FLAGS=--only prints the table.
+RELEASE_RESULTS ?= $(HOME)/.cache/janus/release-check
+release-check: ## Run every check of a release, for many hours; resumes (root, Go, micromamba, network)
+	@deploy/setup/packages git python3
+	@python3 -B tests/release/check.py $(RELEASE_RESULTS) $(FLAGS)
+
 PACKAGES ?= target/packages
 HOST_ARCHITECTURE = $(shell dpkg --print-architecture)
 ARCHITECTURES ?= $(sort $(HOST_ARCHITECTURE) arm64)

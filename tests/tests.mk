@@ -49,7 +49,13 @@ check-histories: build-tests
 
 test-rest:
 	@$(STAGES) lint switch-model election-model check-histories histories mutant-histories sweep seeds other-tests \
-	    lifetime-scripts
+	    lifetime-scripts long-targets
+
+# What can be known of the long targets without running them.
+long-targets:
+	@deploy/setup/packages git python3-venv
+	python3 -B -m unittest discover --start-directory tests/release
+	tests/lint/lint-sources python-tests $(LINTERS_HOME)
 
 main-histories: build-tests
 	for mode in raft zookeeper; do $(DEV)/simulation --mode $$mode play $(FAMILY_HISTORIES) || exit 1; done
@@ -87,14 +93,14 @@ LIFETIME_PYTHON = JANUS_BIN_DIR=$(UNDER_TEST) $(PYTHON_HARNESS) $(PYTHON_HOME)/b
 RUN_LIFETIME = $(LIFETIME_PYTHON) tests/lifetime/lifetime.py \
     --jobs $(LIFETIME_JOBS) --minutes $(LIFETIME_MINUTES)
 
-lifetime: build-test-programs tools-clients ## Run new seeds of the lifetime test for LIFETIME_MINUTES; resumes
+lifetime: build-test-programs tools-test ## Run new seeds of the lifetime test for LIFETIME_MINUTES; resumes
 	$(RUN_LIFETIME) generate --state $(LIFETIME)
 
-lifetime-scripts: build-test-programs tools-clients ## Replay the lifetime test's saved scripts, or SCRIPTS
+lifetime-scripts: build-test-programs tools-test ## Replay the lifetime test's saved scripts, or SCRIPTS
 	$(LIFETIME_PYTHON) -m unittest discover --start-directory tests/lifetime
 	$(RUN_LIFETIME) replay --state $(CARGO_TARGET_DIR)/lifetime $(SCRIPTS)
 
-lifetime-shrink: build-test-programs tools-clients ## Shorten the failing SCRIPTS of the lifetime test
+lifetime-shrink: build-test-programs tools-test ## Shorten the failing SCRIPTS of the lifetime test
 	$(if $(filter file,$(origin SCRIPTS)),$(error name the script: make lifetime-shrink SCRIPTS=FILE))
 	$(RUN_LIFETIME) shrink --state $(CARGO_TARGET_DIR)/lifetime $(SCRIPTS)
 

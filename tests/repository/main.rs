@@ -5,4 +5,5 @@ mod layers;
 mod loggers;
 mod manual;
 mod sources;
+mod targets;
 mod tidy;

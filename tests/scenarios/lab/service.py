@@ -115,6 +115,8 @@ class OutsideSink:
 class Service:
     """What the two kinds of consumer share. They implement `poll`, `commit` and `rewind`."""
 
+    consumer: Consumer | ShareConsumer
+
     def __init__(self, parts: Parts) -> None:
         self.parts, self.is_stopping = parts, False
         self.batch: list[Order] = []
@@ -122,6 +124,18 @@ class Service:
         if parts.sigterm != "nothing":
             signal.signal(signal.SIGTERM, lambda *_: setattr(self, "is_stopping", True))
         self.sink = TopicSink(parts) if parts.sink == "topic" else OutsideSink(parts)
+
+    def poll(self) -> list[Message]:
+        raise NotImplementedError
+
+    def commit(self) -> None:
+        raise NotImplementedError
+
+    def commit_inside(self) -> None:
+        raise NotImplementedError
+
+    def rewind(self) -> None:
+        raise NotImplementedError
 
     def run(self) -> None:
         while not self.is_stopping:
