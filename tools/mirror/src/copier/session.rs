@@ -77,7 +77,15 @@ impl FetchSession {
             changed.sort_by_key(|it| self.starving.get(it).copied().unwrap_or(u64::MAX));
         }
         for id in changed {
-            let wanted = wanted(id);
+            let mut wanted = wanted(id);
+            // The broker would see no change, and never name the partition in its new attempt. So the
+            // partition leaves the session, and joins it with the next request.
+            let is_reset_in_place = |(_, new): &mut (_, Position)| {
+                self.position_of(id).is_some_and(|old| old != *new && old.offset == new.offset)
+            };
+            if wanted.take_if(is_reset_in_place).is_some() {
+                self.changed.insert(id);
+            }
             if wanted.is_none() {
                 self.starving.remove(&id);
             }
@@ -105,7 +113,8 @@ impl FetchSession {
         if self.sent.is_empty() {
             // The next request closes this session, and creates another.
             self.epoch = 0;
-            return None;
+            let has_waiting = !self.changed.is_empty();
+            return has_waiting.then(|| self.next_request(partition_bytes, wanted))?;
         }
         self.requests += 1;
         Some(request)
@@ -193,6 +202,27 @@ mod tests {
         session.on_named(id(0), 1, false);
         session.on_answered(5, true);
         assert_eq!([0, 1].map(|it| session.observed_ms(id(it), 1)), [Some(5), None]);
+    }
+
+    #[test]
+    fn a_partition_that_is_reset_at_its_offset_leaves_the_session_and_joins_it_again() {
+        let all =
+            [0, 1, 2].map(|it| Located { topic: "t".into(), id: id(it), leader: Leader::NONE });
+        let next = |session: &mut FetchSession, attempts: [u64; 3]| {
+            (0..3).for_each(|it| session.mark_changed(id(it)));
+            let position = |index: usize| Position { offset: 0, attempt: attempts[index] };
+            let wanted =
+                |it: PartitionId| Some((&all[it.index as usize], position(it.index as usize)));
+            let request = session.next_request(1, wanted).unwrap();
+            session.advance(7);
+            let added = request.topics.iter().map(|it| it.partitions.len()).sum::<usize>();
+            (request.session_epoch, added, request.forgotten_topics_data.len())
+        };
+        let session = &mut FetchSession::default();
+        assert_eq!(next(session, [1, 1, 1]), (0, 3, 0));
+        assert_eq!(next(session, [1, 2, 1]), (1, 0, 1));
+        assert_eq!(next(session, [1, 2, 1]), (2, 1, 0));
+        assert_eq!(next(session, [3, 3, 3]), (0, 3, 0));
     }
 
     #[test]
