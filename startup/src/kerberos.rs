@@ -46,6 +46,7 @@ pub(crate) fn open_keytab(
                 (JAAS_CONFIG, "write principal=\"SERVICE/HOST@REALM\", and check krb5.conf")
             }
             KeytabError::NoKey { .. } => (JAAS_CONFIG, "set principal to one that `klist -k` shows"),
+            KeytabError::Configuration(_) => (JAAS_CONFIG, "correct krb5.conf"),
             KeytabError::Memory(_) => (JAAS_CONFIG, "allow the system call memfd_create"),
         };
         scope.error(key, error, suggestion)

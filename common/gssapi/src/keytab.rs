@@ -26,6 +26,8 @@ pub enum KeytabError {
     InvalidPrincipal { principal: String, reason: String },
     #[error("the keytab {} has no usable key for {principal}: {reason}", .path.display())]
     NoKey { path: PathBuf, principal: String, reason: String },
+    #[error("every Kerberos login fails, because krb5.conf is unusable: {0}")]
+    Configuration(String),
     #[error("cannot create a file in memory: {0}")]
     Memory(io::Error),
 }
@@ -69,6 +71,8 @@ impl Keytab {
 
     /// Returns whether the keys have changed. After an error, the previous ones stay in use. Blocks.
     pub fn reload(&self) -> Result<bool, KeytabError> {
+        // The library reads its configuration again for every login.
+        self.functions.qualify(&self.principal).map_err(KeytabError::Configuration)?;
         self.follow_file()?;
         Ok(self.has_changed.swap(false, Ordering::Relaxed))
     }
@@ -92,10 +96,10 @@ impl Keytab {
         let (keytab, replay_cache) =
             (name_of("FILE", &keys.copy), name_of("file2", replay_cache()?));
         self.functions.new_context(&self.principal, &keytab, &replay_cache).map_err(|reason| {
-            KeytabError::NoKey {
-                path: self.path.clone(),
-                principal: self.principal.clone(),
-                reason,
+            let (path, principal) = (self.path.clone(), self.principal.clone());
+            match self.functions.qualify(&principal) {
+                Ok(_) => KeytabError::NoKey { path, principal, reason },
+                Err(reason) => KeytabError::Configuration(reason),
             }
         })
     }

@@ -116,7 +116,7 @@ def libraries_log_in(realm: Realm, broker: Server) -> None:
     assert connection.handshake("GSSAPI", version=0) == 0
     connection.socket.sendall(sized(context.answer(connection.exchange(context.ticket))))
     assert connection.is_served()
-    assert not sum(broker.metrics("failed_authentication_total"))
+    assert not re.search("failed authentication.*GSSAPI", broker.log())
 
 
 def bad_tickets_fail(realm: Realm, broker: Server) -> None:
@@ -145,6 +145,11 @@ def keytab_changes(realm: Realm, broker: Server) -> None:
     assert log_in(broker) == 0, "the previous keys stay in use"
     keytab.write_bytes(renewed)
     eventually("the keytab is usable again", lambda: not has_failed())
+    config = realm.config.read_text()
+    realm.config.write_text(f"includedir /missing/\n{config}")
+    eventually("the unusable krb5.conf is reported", lambda: has_failed() and "krb5.conf is unusable" in broker.log())
+    realm.config.write_text(config)
+    eventually("krb5.conf is usable again", lambda: not has_failed())
 
 
 def backup_has_the_keytab(realm: Realm, cluster: ManualCluster) -> None:
