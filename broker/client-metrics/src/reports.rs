@@ -93,9 +93,10 @@ impl Reports {
         let software =
             label_value(&format!("{} {}", client.software_name, client.software_version));
         let (offered, room) = (series.len(), self.bytes_max - self.bytes);
-        let mut bytes = REPORT_BYTES + client.client_id.len() + software.len();
+        let client_id = label_value(client.client_id);
+        let mut bytes = REPORT_BYTES + client_id.len() + software.len();
         series.retain(|it| {
-            let total = bytes + SERIES_BYTES + client.client_id.len() + it.key_bytes();
+            let total = bytes + SERIES_BYTES + client_id.len() + it.key_bytes();
             bytes = if total <= room { total } else { bytes };
             total <= room
         });
@@ -108,7 +109,7 @@ impl Reports {
         let expires_ms =
             now_ms + (intervals * i64::from(selection.interval_ms)).max(RETENTION_MS_MIN);
         let report = Report {
-            client_id: label_value(client.client_id),
+            client_id,
             instance_name: client.instance_name(),
             software,
             received_ms: now_ms,

@@ -152,5 +152,5 @@ fn sanitize(name: &str) -> Option<String> {
 }
 
 pub(crate) fn label_value(text: &str) -> String {
-    text.replace(char::is_control, "?")
+    text[..text.floor_char_boundary(VALUE_BYTES_MAX)].replace(char::is_control, "?")
 }

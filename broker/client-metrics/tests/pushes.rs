@@ -187,3 +187,10 @@ fn reports_stay_within_the_memory_limit_and_expire() {
     reports.store(&client(2, "shop"), &nothing, Default::default(), false, 90_000);
     assert_eq!(reports.bytes(), 0, "a client without a subscription leaves no state");
 }
+
+#[test]
+fn a_long_client_id_is_cut() {
+    let mut reports = Reports::new(1 << 20);
+    push(&mut reports, &client(5, &"€".repeat(1_000)), vec![gauge("a", &[], 1.0)], 0);
+    assert!(page(&mut reports, 0).contains(&format!("client_id=\"{}\"", "€".repeat(170))));
+}
