@@ -63,8 +63,8 @@ pub(crate) struct ModernGroup {
     assigning: Option<JobId>,
     /// Monotonic time of the last target assignment.
     assigned_ms: Option<i64>,
-    /// Monotonic time until which a streams group that was empty waits for more members.
-    gathering_until_ms: i64,
+    /// Monotonic time since which a streams group that was empty waits for more members.
+    gathering_since_ms: Option<i64>,
     /// For each subscription regex, the state of the latest search for matching topics.
     refreshes: BTreeMap<Name, PatternRefresh>,
     /// Wall-clock time at which a member was last removed, if that happened on this coordinator.
@@ -100,7 +100,7 @@ impl ModernGroup {
             checked_version: None,
             assigning: None,
             assigned_ms: None,
-            gathering_until_ms: i64::MIN,
+            gathering_since_ms: None,
             refreshes: BTreeMap::new(),
             member_removed_ms: None,
             deleted_topic_epochs: BTreeMap::new(),

@@ -223,13 +223,24 @@ impl Coordinator {
             self.offsets.stage(write, key, None);
         }
         let records = offsets.iter().map(records::offset_tombstone);
-        let records = records.chain(groups.iter().flat_map(DeletedGroup::tombstones)).collect();
+        let mut records: Vec<_> =
+            records.chain(groups.iter().flat_map(DeletedGroup::tombstones)).collect();
+        // A streams group that is left out would return when streams groups are enabled.
+        let hidden = groups.iter().filter_map(|it| self.replayed_streams_groups.remove(it.id()));
+        records.extend(hidden.flat_map(|it| it.group.tombstones()));
         self.deleted.insert(write, groups);
         self.context.write(records, InFlightWrite { replies, offsets, ..InFlightWrite::default() });
     }
 }
 
 impl DeletedGroup {
+    fn id(&self) -> &Name {
+        match self {
+            Self::Classic(group) => &group.id,
+            Self::Modern(group) => &group.id,
+        }
+    }
+
     fn tombstones(&self) -> Vec<crate::Record> {
         match self {
             Self::Classic(group) => vec![records::group_tombstone(&group.id)],

@@ -75,13 +75,13 @@ impl ModernGroup {
             standby_replicas: standbys as usize,
             max_size: config.streams.max_size,
         };
-        if self.is_empty() {
-            let delay_ms =
-                config.streams_initial_delay_ms.clamped_override_or_default(own(INITIAL_DELAY));
-            self.gathering_until_ms = context.monotonic_ms.saturating_add(delay_ms.into());
-        }
-        let is_due = context.monotonic_ms >= self.gathering_until_ms
-            && self.may_compute_assignment(context, cluster);
+        let delay_ms =
+            config.streams_initial_delay_ms.clamped_override_or_default(own(INITIAL_DELAY));
+        let since_ms =
+            if self.is_empty() { Some(context.monotonic_ms) } else { self.gathering_since_ms };
+        self.gathering_since_ms = since_ms.filter(|it| context.monotonic_ms - it < delay_ms.into());
+        let is_due =
+            self.gathering_since_ms.is_none() && self.may_compute_assignment(context, cluster);
         let Self { id, streams, assigning, assigned_ms, .. } = self;
         let group = streams.as_mut().ok_or(GroupError::NotAStreamsGroup)?;
         group.heartbeat(request, &streams_context, |epoch, spec| {

@@ -154,6 +154,17 @@ fn an_empty_group_waits_for_more_members_and_a_job_assigns_a_large_one() {
 }
 
 #[test]
+fn a_corrected_delay_releases_a_waiting_group() {
+    let mut it = coordinator(|_| {});
+    let key = (GROUP.into(), "streams.initial.rebalance.delay.ms".into());
+    it.cluster.group_configs.insert(key, i32::MAX.to_string());
+    let a = it.thread(joining("a")).unwrap();
+    assert_eq!(a.statuses, [Status::AssignmentDelayed]);
+    it.cluster.group_configs.clear();
+    assert_eq!(it.thread(heartbeat("a", a.member_epoch)).unwrap().statuses, []);
+}
+
+#[test]
 fn missing_internal_topics_are_reported_until_they_exist() {
     let mut it = coordinator(|_| {});
     let reply = it.thread(join("a", "a", topology("0 in:orders log:store"))).unwrap();
@@ -243,6 +254,20 @@ fn a_group_of_an_adopted_log_appears_once_streams_groups_are_enabled() {
     it.set_streams_version(1);
     assert_eq!(it.thread(heartbeat("a", epoch)).unwrap().member_epoch, epoch);
     assert_eq!(it.fetch_committed_offset(false), Some(1));
+}
+
+#[test]
+fn a_group_that_is_deleted_while_it_is_left_out_stays_deleted() {
+    let mut it = coordinator(|_| {});
+    let epoch = it.thread(joining("a")).unwrap().member_epoch;
+    it.commit(commit_of("a", epoch, 0)).unwrap();
+    it.set_streams_version(0);
+    it.fail_over();
+    it.delete_group().unwrap();
+    it.set_streams_version(1);
+    assert_eq!(it.group_types_and_states(), []);
+    it.fail_over();
+    assert_eq!(it.group_types_and_states(), []);
 }
 
 #[test]

@@ -87,8 +87,8 @@ impl StreamsGroup {
             Some(own) if topology.epoch < own.epoch || topology.is_equivalent_to(own) => {}
             Some(_) => {
                 return Err(GroupError::InvalidRequest(
-                    "the topology differs from the group's: delete the group, or use another \
-                     application.id",
+                    "the topology differs from the group's: note its offsets, delete it and set \
+                     them again, or use another application.id",
                 ));
             }
         }
