@@ -1,6 +1,7 @@
 """A streams application without state. librdkafka has no streams protocol, so here it only fetches."""
 
 import random
+import time
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -54,7 +55,8 @@ class StreamsGroup(ConsumerGroup):
             self.close()
             self.member = super().join()
             return []
-        self.last_error = str(error or self.last_error)
+        if isinstance(member, StreamThread):
+            self.last_error = f"{error}, with the tasks {sorted(member.member.active)} at epoch {member.member.epoch}"
         return super().receive(member)
 
     def poll(self, member: Consumer | StreamThread) -> list[Message]:
@@ -62,6 +64,11 @@ class StreamsGroup(ConsumerGroup):
             return super().poll(member)
         current = member.member.active, member.member.joins
         if current != member.assigned:
+            # As librdkafka does in its own groups, wait until it knows the partitions before it gets them.
+            known = member.consumer.list_topics(self.topic, timeout=5).topics[self.topic].partitions
+            if any(index not in known for _, index in current[0]):
+                time.sleep(0.1)
+                return []
             member.consumer.assign([TopicPartition(self.topic, index) for _, index in current[0]])
             member.assigned = current
         return super().poll(member.consumer)

@@ -19,6 +19,9 @@ use crate::tools::console::{js_page_contains, start_console_with_args, wait_for_
 
 const SMALL: &str = "--brokers 1 --controllers 1";
 const NO_DELAY: &str = "group.streams.initial.rebalance.delay.ms=0";
+/// The member sends no heartbeat while the tools run.
+const LONG_SESSION: [&str; 2] =
+    ["group.streams.session.timeout.ms=600000", "group.streams.max.session.timeout.ms=600000"];
 const CHANGELOG: &str = "app-store-changelog";
 
 fn join(source: &str, replication_factor: i16) -> StreamsGroupHeartbeatRequest {
@@ -89,7 +92,8 @@ fn assert_quota_is_used_up(broker: &mut TcpStream) {
 
 #[test]
 fn a_streams_group_gets_its_topics_and_tasks_and_the_tools_show_it() {
-    with_cluster_in_any_mode(&[SMALL, NO_DELAY, "--feature streams.version=0"], |cluster| {
+    let options = [&[SMALL, NO_DELAY, "--feature streams.version=0"][..], &LONG_SESSION].concat();
+    with_cluster_in_any_mode(&options, |cluster| {
         let broker = &mut connect(cluster);
         let rejected = call(broker, &join("orders", 1), 1);
         assert_eq!(rejected.error_code, ErrorCode::UnsupportedVersion.code());

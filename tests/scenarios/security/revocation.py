@@ -15,8 +15,8 @@ from wire import Connection, bearer, plain, sized
 
 LISTENER = "SASL_PLAINTEXT"
 FETCH = Api(schemas()[1], 11)
-# Without a fetch session, whose id would differ between two responses.
-REPEATABLE = Content(values={"SessionEpoch": -1})
+# The broker chooses no id for a fetch session or a client instance, which would differ between two responses.
+REPEATABLE = Content(values={"SessionEpoch": -1, "ClientInstanceId": 7})
 
 
 def start(cluster: ManualCluster) -> Server:
