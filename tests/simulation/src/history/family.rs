@@ -69,6 +69,7 @@ impl FaultFamily {
         Self::Mirror,
         Self::Outage,
         Self::Tier,
+        Self::Streams,
     ];
 
     /// The mutants that this family's seeds must detect.
