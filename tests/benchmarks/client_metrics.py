@@ -42,7 +42,7 @@ class Sizes:
     seconds: int
 
 
-FULL = Sizes(7, 1000, 20)
+FULL = Sizes(5, 1000, 20)
 QUICK = Sizes(1, 100, 2)
 
 

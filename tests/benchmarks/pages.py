@@ -197,7 +197,7 @@ def client_metrics_page(header: str, results: dict[str, Result]) -> dict[str, st
     few, many = (f"{it * report['sizes']['clients']:,}" for it in (1, 10))
     comparisons: list[Comparison] = [
         (f"Throughput while {few} clients push, MB/s", "Without them", "rate", "pushing", "alone", ("at least", 0.95)),
-        (f"Memory for {many} instances, MB", "The stated bound", "memory", "instances", "bound", ("at most", 1)),
+        (f"Memory for {many} instances, MB", "Three times the setting", "memory", "instances", "bound", ("at most", 1)),
     ]
     sections = [
         f"# Client metrics\n\n{header}",
