@@ -202,7 +202,11 @@ fn a_metadata_recovery_stops_every_topic() {
             format.argument(config).run_successfully();
         }
         target.janus_json("start --no-wait all");
-        target.janus("mode recover --yes --from").argument(&export).run_successfully();
+        let recovery = eventually("the controller listens", || {
+            let output = target.janus("mode recover --yes --from").argument(&export).run();
+            (!output.stderr.contains("no controller responds")).then_some(output)
+        });
+        recovery.assert_success();
         for topic in topics {
             produce(source, topic, 0, 100..130);
             mirror.wait_for_stop(topic, "unverified");
