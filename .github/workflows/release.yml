@@ -15,7 +15,7 @@ jobs:
     timeout-minutes: 180
     # Debian 12 decides the oldest glibc that the programs need. The clean roots need mounts.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5

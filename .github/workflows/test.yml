@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 120
     # Some tests mount file systems and create network namespaces.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --shm-size=2g
     steps:
       - uses: actions/checkout@v5

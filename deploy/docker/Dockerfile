@@ -1,7 +1,7 @@
 # Janus on Debian 12, as a replacement for a Kafka image. Build it from the repository root:
 #     docker build -f deploy/docker/Dockerfile -t janus --build-arg JANUS_BUILD=$(git rev-parse --short HEAD) .
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 RUN apt-get update \
  && apt-get install -y --no-install-recommends cmake libclang-dev librocksdb-dev libssl-dev pkg-config zlib1g-dev \
  && rm -rf /var/lib/apt/lists/*

@@ -6,6 +6,8 @@ fn main() {
     // command line, so GNU ld would otherwise skip it.
     cc::Build::new()
         .file("src/rocksdb_compat.c")
+        // C23, by the name that Debian 12's compiler knows too.
+        .std("c2x")
         .link_lib_modifier("+whole-archive")
         .compile("rocksdb_compat");
 }

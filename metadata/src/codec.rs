@@ -8,9 +8,12 @@
 //! older server therefore reads every message that it understands, and reports the others as too
 //! new instead of corrupt.
 
+use std::convert::Infallible;
+
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use util::errors::root_cause;
 
 use crate::features::{INITIAL, LATEST, Level};
 use crate::{Command, CommandResult, Record};
@@ -78,8 +81,7 @@ pub fn decode_outcome(bytes: &[u8]) -> Result<CommandResult, DecodeError> {
 
 /// The number of bytes that a record adds to an encoded batch.
 pub fn encoded_len(record: &Record) -> usize {
-    postcard::serialize_with_flavor(record, postcard::ser_flavors::Size::default())
-        .expect("counting bytes cannot fail")
+    postcard::serialized_size(record).expect("counting bytes cannot fail")
 }
 
 /// The maximum size of a batch header: the format version and the record count.
@@ -118,14 +120,16 @@ struct Appending(Vec<u8>);
 
 impl Flavor for Appending {
     type Output = Vec<u8>;
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.0.push(byte);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<Vec<u8>> {
+    fn finalize(self) -> Result<Vec<u8>, Infallible> {
         Ok(self.0)
     }
 }
@@ -164,7 +168,7 @@ pub(crate) fn decode<T: DeserializeOwned>(
         Some((_, body)) => match postcard::take_from_bytes(body) {
             Ok((value, [])) => Ok(value),
             Ok((_, rest)) => Err(malformed(format!("{} trailing bytes", rest.len()))),
-            Err(error) => Err(malformed(error.to_string())),
+            Err(error) => Err(malformed(root_cause(&error))),
         },
     }
 }

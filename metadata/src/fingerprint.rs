@@ -10,6 +10,7 @@
 //! `janus.fingerprint.version` 1 on a partition's hash is FNV-1a over its encoded value, with the
 //! finalizer of MurmurHash3. That is too cheap to be worth storing with the entry.
 
+use std::convert::Infallible;
 use std::hash::Hasher;
 use std::sync::Arc;
 
@@ -156,14 +157,16 @@ struct Hashing(FnvHasher);
 
 impl Flavor for Hashing {
     type Output = u64;
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.0.write(&[byte]);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<u64> {
+    fn finalize(self) -> Result<u64, Infallible> {
         Ok(self.0.finish())
     }
 }

@@ -220,7 +220,7 @@ mod tests {
         let removed = vec![RemovedReplica { broker: 3, leader_epoch: i32::MIN }];
         let states = SharedReplicaStates::from(ReplicaStates { removed, ..EMPTY.clone() });
         let stored = [0, 0, 0, 1, 6, 0xff, 0xff, 0xff, 0xff, 0x0f, 0];
-        assert_eq!(postcard::to_extend(&states, Vec::new()).unwrap(), stored);
+        assert_eq!(postcard::to_vec(&states).unwrap(), stored);
         assert_eq!(postcard::from_bytes::<SharedReplicaStates>(&stored).unwrap(), states);
     }
 }

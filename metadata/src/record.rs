@@ -147,7 +147,7 @@ pub struct TopicPartition {
 
 /// An ordered list of brokers. Up to four are stored inline, without an allocation, because the
 /// controller may write 100,000 such lists when a broker fails.
-pub type BrokerIds = SmallVec<[BrokerId; 4]>;
+pub type BrokerIds = SmallVec<BrokerId, 4>;
 
 /// Leadership and membership of one partition.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -90,7 +90,7 @@ impl RestoreTopic {
         for (index, replicas) in (0..).zip(&self.replicas).filter(|(index, _)| *index >= existing) {
             records.push(Record::from(Partition {
                 id: TopicPartition::new(name.clone(), index),
-                replicas: BrokerIds::from_slice(replicas),
+                replicas: BrokerIds::from(&replicas[..]),
                 isr: BrokerIds::new(),
                 elr: BrokerIds::new(),
                 last_known_leader: None,

@@ -128,7 +128,9 @@ impl HighWatermarkFile {
         };
         let existed = bytes.is_some();
         let (mut entries, mut free) = (BTreeMap::new(), Vec::new());
-        for (index, mut slot) in bytes.unwrap_or_default().chunks_exact(SLOT_BYTES).enumerate() {
+        let bytes = bytes.unwrap_or_default();
+        for (index, slot) in bytes.as_chunks::<SLOT_BYTES>().0.iter().enumerate() {
+            let mut slot = slot.as_slice();
             let position = (index * SLOT_BYTES) as u64;
             if slot.get_u32() != crc32c(slot) {
                 free.push(position);

@@ -94,10 +94,10 @@ fn fill(path: &Path, bytes: u64) -> Result<(), StorageError> {
     let file = DiskFile::create(path)?;
     for position in (0..bytes).step_by(BLOCK_BYTES as usize) {
         let mut block = vec![0; BLOCK_BYTES.min(bytes - position) as usize];
-        for (chunk, index) in block.chunks_exact_mut(8).zip(position..) {
+        for (chunk, index) in block.as_chunks_mut().0.iter_mut().zip(position..) {
             let mut hasher = DefaultHasher::new();
             hasher.write_u64(index);
-            chunk.copy_from_slice(&hasher.finish().to_ne_bytes());
+            *chunk = hasher.finish().to_ne_bytes();
         }
         file.write_at(position, &block)?;
     }

@@ -74,7 +74,7 @@ fn decode_fields<M: Message + DeserializeOwned>(
 }
 
 fn encode_fields(message: &impl Serialize, e: &mut Encoder) -> Result<(), EncodeError> {
-    e.bytes(&postcard::to_stdvec(message).expect("plain data can be encoded"), false)
+    e.bytes(&postcard::to_vec(message).expect("plain data can be encoded"), false)
 }
 
 #[cfg(test)]

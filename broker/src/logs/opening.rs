@@ -462,7 +462,7 @@ impl Opener<'_> {
                 replaceability: *replaceability,
                 replicated,
                 committed: committed.filter(|_| is_from_last_run && replicated),
-                leader_epoch: Some(request.state.leader_epoch).filter(|_| is_from_last_run),
+                leader_epoch: is_from_last_run.then_some(request.state.leader_epoch),
             },
         });
         match opened {

@@ -97,8 +97,7 @@ impl Connection {
         let frame_bytes_max = broker.options.request_bytes_max;
         Self {
             stream,
-            handshake: Some(handshake)
-                .filter(|_| !session.is_authenticated() || session.is_plaintext()),
+            handshake: (!session.is_authenticated() || session.is_plaintext()).then_some(handshake),
             session,
             muted_until: None,
             review_at: None,

@@ -22,7 +22,7 @@ pub enum FormatError {
 }
 
 pub(crate) fn encode(magic: Magic, value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = postcard::to_stdvec(value).expect("memory takes everything");
+    let mut bytes = postcard::to_vec(value).expect("memory takes everything");
     let (length, crc) = (bytes.len() as u32, crc32c(&bytes));
     bytes
         .extend([length, crc].into_iter().flat_map(u32::to_be_bytes).chain([VERSION]).chain(magic));

@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 
 use authentication::kerberos::{AcceptedToken, SecurityContext};
 use libloading::Library;
+use util::errors::root_cause;
 
 const LIBRARY: &str = "libgssapi_krb5.so.2";
 /// 1.2.840.113554.1.2.2
@@ -125,7 +126,7 @@ impl Functions {
         if let Some(loaded) = LOADED.get() {
             return Ok(loaded);
         }
-        let loaded = load().map_err(|error| LibraryError(error.to_string()))?;
+        let loaded = load().map_err(|error| LibraryError(root_cause(&error)))?;
         Ok(LOADED.get_or_init(|| loaded))
     }
 

@@ -2,6 +2,7 @@
 
 pub mod atomic_file;
 pub mod clock;
+pub mod errors;
 pub mod locks;
 pub mod procinfo;
 pub mod text;

@@ -24,6 +24,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
+use util::errors::root_cause;
 use util::locks;
 
 use crate::connections::{Client, PeerConnections, with_timeout};
@@ -367,15 +368,6 @@ impl NetSnapshot<TypeConfig> for Peer {
             }),
         }
     }
-}
-
-/// The root cause of an error. tonic's own message is only "transport error".
-fn root_cause(status: &Status) -> String {
-    let mut last: &(dyn std::error::Error + 'static) = status;
-    while let Some(source) = last.source() {
-        last = source;
-    }
-    last.to_string()
 }
 
 #[cfg(test)]

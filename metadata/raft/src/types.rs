@@ -12,6 +12,7 @@ use metadata::{ControllerEpoch, ControllerId};
 use openraft::impls::leader_id_std;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use util::errors::root_cause;
 use uuid::Uuid;
 
 /// Version of everything that this crate keeps on disk or sends to a peer.
@@ -135,7 +136,9 @@ impl From<FormatError> for io::Error {
 
 /// Encodes a value, prefixed with the format version.
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(value, vec![FORMAT as u8]).expect("a Vec takes everything")
+    let mut bytes = vec![FORMAT as u8];
+    postcard::to_extend(value, &mut bytes).expect("a Vec takes everything");
+    bytes
 }
 
 /// Decodes a value that [`encode`] wrote. `what` describes the bytes in error messages.
@@ -145,7 +148,7 @@ pub(crate) fn decode<T: DeserializeOwned>(
 ) -> Result<T, FormatError> {
     match bytes.split_first() {
         Some((&format, value)) if u32::from(format) == FORMAT => postcard::from_bytes(value)
-            .map_err(|error| FormatError::Corrupt { what: what(), reason: error.to_string() }),
+            .map_err(|error| FormatError::Corrupt { what: what(), reason: root_cause(&error) }),
         Some((&format, _)) if u32::from(format) > FORMAT => {
             Err(FormatError::Newer { what: what(), found: format.into(), known: FORMAT })
         }

@@ -11,6 +11,7 @@ use metadata::ControllerId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::Status;
+use util::errors::root_cause;
 use uuid::Uuid;
 
 use crate::types::{FORMAT, NodeKey};
@@ -34,7 +35,7 @@ pub(crate) enum FrameRecipient {
 
 impl Identity {
     pub(crate) fn frame(&self, to: FrameRecipient, message: &impl Serialize) -> RaftFrame {
-        let payload = postcard::to_allocvec(message).expect("a Vec takes everything");
+        let payload = postcard::to_vec(message).expect("a Vec takes everything");
         self.frame_bytes(to, payload)
     }
 
@@ -106,7 +107,8 @@ impl Identity {
 /// Decodes the message in a frame that has been checked.
 pub(crate) fn decode_payload<T: DeserializeOwned>(frame: &RaftFrame) -> Result<T, Status> {
     postcard::from_bytes(&frame.payload).map_err(|error| {
-        Status::invalid_argument(format!("raft message from {}: {error}", frame.from_id))
+        let cause = root_cause(&error);
+        Status::invalid_argument(format!("raft message from {}: {cause}", frame.from_id))
     })
 }
 

@@ -23,7 +23,7 @@ pub fn encode_entry_of_batches(
     let batches = Vec::from_iter(batches.iter().map(|it| codec::split_record_count(it)));
     let count: usize = batches.iter().map(|it| it.0).sum();
     let head = (position.epoch, position.offset, image.fingerprint.value(), count);
-    let mut body = postcard::to_extend(&head, Vec::new()).expect("writing to memory cannot fail");
+    let mut body = postcard::to_vec(&head).expect("writing to memory cannot fail");
     batches.iter().for_each(|it| body.extend_from_slice(it.1));
     frame::add_header(&body)
 }

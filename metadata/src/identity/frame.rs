@@ -20,7 +20,7 @@ pub enum FrameError {
 
 /// Serializes `value` after a header with the format version, length and checksum.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    add_header(&postcard::to_extend(value, Vec::new()).expect("writing to memory cannot fail"))
+    add_header(&postcard::to_vec(value).expect("writing to memory cannot fail"))
 }
 
 pub(super) fn add_header(body: &[u8]) -> Vec<u8> {

@@ -9,6 +9,7 @@ use net::resolver;
 use tonic::codegen::{BoxFuture, Service};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Uri};
+use util::errors::root_cause;
 
 use crate::MESSAGE_BYTES_MAX;
 use crate::auth::Credentials;
@@ -95,13 +96,4 @@ impl Service<Uri> for Connector {
             stream.map(TokioIo::new).inspect_err(|_| resolver::evict_cached_addresses(endpoint))
         })
     }
-}
-
-/// Returns the root cause of an error, because tonic itself reports only "transport error".
-fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut last = error;
-    while let Some(source) = last.source() {
-        last = source;
-    }
-    last.to_string()
 }

@@ -24,6 +24,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
     HttpResponse, HttpResponseBody, HttpService,
 };
+use util::errors::root_cause;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Servers close an idle connection after about 20 s. A request that races with that would fail.
@@ -84,8 +85,7 @@ impl HttpService for Transport {
 
 /// Names the server but not the URL, whose query may have a token.
 fn failed(server: &str, error: &(dyn Error + 'static)) -> HttpError {
-    let cause = std::iter::successors(Some(error), |it| (*it).source()).last().unwrap_or(error);
-    let message = format!("the request to {server} failed: {cause}");
+    let message = format!("the request to {server} failed: {}", root_cause(error));
     HttpError::new_boxed(HttpErrorKind::Unknown, message.into())
 }
 

@@ -59,7 +59,7 @@ fn run_dump_log_segments(files: &[PathBuf], arguments: &[&str], offsets: OffsetL
         .args(arguments)
         .args(["--files", &names.join(",")])
         .output()
-        .expect("java 17 or newer is installed; `make tools-test` installs it");
+        .expect("Java is installed; `make tools-test` installs it");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
     assert!(output.status.success(), "{stdout}{stderr}");

@@ -345,7 +345,11 @@ fn a_corrupt_index_does_not_hide_records() {
     for path in files(&fixture) {
         if path.extension().is_some_and(|it| it == "index") {
             let mut bytes = fs::read(&path).expect("read");
-            bytes.chunks_exact_mut(8).for_each(|entry| entry[7] = entry[7].wrapping_add(13));
+            bytes
+                .as_chunks_mut::<8>()
+                .0
+                .iter_mut()
+                .for_each(|entry| entry[7] = entry[7].wrapping_add(13));
             fs::write(&path, bytes).expect("write");
         }
     }

@@ -45,11 +45,11 @@ impl GoldenSamples {
         L: From<T> + Into<T> + Serialize + DeserializeOwned,
         T: Clone + Debug,
     {
-        let bytes = postcard::to_allocvec(&L::from(value.clone())).unwrap();
+        let bytes = postcard::to_vec(&L::from(value.clone())).unwrap();
         let decoded: T = postcard::from_bytes::<L>(&bytes).unwrap().into();
         assert_eq!(format!("{decoded:?}"), format!("{value:?}"), "{name}");
         // Also compare the bytes, because the `Debug` output of a batch omits its records.
-        assert_eq!(postcard::to_allocvec(&L::from(decoded)).unwrap(), bytes, "{name}");
+        assert_eq!(postcard::to_vec(&L::from(decoded)).unwrap(), bytes, "{name}");
         self.add_bytes(name, &bytes);
     }
 }
@@ -141,7 +141,7 @@ fn add_replication_samples(samples: &mut GoldenSamples) {
     }
     let start =
         SnapshotStart { vote: leader_vote().into(), meta: meta().into(), length: 5_000_000 };
-    samples.add_bytes("snapshot-start", &postcard::to_allocvec(&start).unwrap());
+    samples.add_bytes("snapshot-start", &postcard::to_vec(&start).unwrap());
     let installed = SnapshotResponse::<TypeConfig>::new(leader_vote());
     samples.check_round_trip_and_add::<messages::SnapshotReply, _>("snapshot-reply", installed);
 }
@@ -149,14 +149,14 @@ fn add_replication_samples(samples: &mut GoldenSamples) {
 fn add_election_samples(samples: &mut GoldenSamples) {
     let last = Some(log_id(300, 70_003));
     let hello = HelloReply { pristine: false, members: vec![key(101), key(102)] };
-    samples.add_bytes("hello-reply", &postcard::to_allocvec(&hello).unwrap());
+    samples.add_bytes("hello-reply", &postcard::to_vec(&hello).unwrap());
     for (name, last_log_id, leadership_transfer_from) in [
         ("vote-request", last, None),
         ("vote-request-empty-log", None, None),
         ("vote-request-transfer", last, Some(leader_vote())),
     ] {
         let request = VoteRequest { vote: candidate_vote(), last_log_id, leadership_transfer_from };
-        let bytes = postcard::to_allocvec(&messages::VoteRequest::from(request)).unwrap();
+        let bytes = postcard::to_vec(&messages::VoteRequest::from(request)).unwrap();
         let decoded: messages::VoteRequest = postcard::from_bytes(&bytes).unwrap();
         let expected = VoteRequest::new(candidate_vote(), last_log_id);
         assert_eq!(decoded.into_openraft_request(), (expected, leadership_transfer_from.is_some()));
@@ -227,14 +227,14 @@ async fn stored_and_sent_bytes_are_those_of_the_golden_file() {
 
 #[test]
 fn a_vote_without_a_candidate_and_a_voter_without_an_endpoint_are_rejected() {
-    let vote = |candidate| postcard::to_allocvec(&(300u64, candidate, true)).unwrap();
+    let vote = |candidate| postcard::to_vec(&(300u64, candidate, true)).unwrap();
     assert!(postcard::from_bytes::<format::Vote>(&vote(Some(key(101)))).is_ok());
     assert!(postcard::from_bytes::<format::Vote>(&vote(None)).is_err());
 
     let membership = |voter| {
         let voters = vec![BTreeSet::from([key(voter)])];
         let members = BTreeMap::from([(key(101), Member::default())]);
-        postcard::to_allocvec(&format::MembershipFields { voters, members }).unwrap()
+        postcard::to_vec(&format::MembershipFields { voters, members }).unwrap()
     };
     assert!(postcard::from_bytes::<format::Membership>(&membership(101)).is_ok());
     assert!(postcard::from_bytes::<format::Membership>(&membership(102)).is_err());

@@ -48,7 +48,7 @@ async fn child() {
     let store = RaftStore::open(config(Path::new(&directory))).await.unwrap();
     let epoch = wait_for_leader_epoch(&store).await;
     println!("epoch {}", epoch.term);
-    for number in 0.. {
+    for number in 0..u64::MAX {
         let name = format!("{}-{number}", epoch.term);
         store.commit(epoch, &[retention_config_record(&name, number)]).await.unwrap();
         println!("committed {name}");

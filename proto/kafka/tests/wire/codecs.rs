@@ -27,7 +27,7 @@ pub(crate) struct Codec {
     /// Reads bytes and drops the value.
     pub(crate) read: fn(Bytes, i16) -> Result<(), DecodeError>,
     /// The codec of the third-party crate `kafka-protocol` for this message, and the versions that
-    /// it supports. `None` if that crate lacks the message.
+    /// it supports. `None` for data that is neither a request nor a response.
     pub(crate) reference: Option<ReferenceCodec>,
 }
 
@@ -46,18 +46,6 @@ pub(crate) fn all_codecs() -> Vec<Codec> {
     };
 
     macro_rules! reference {
-        (StreamsGroupHeartbeatRequest) => {
-            None
-        };
-        (StreamsGroupHeartbeatResponse) => {
-            None
-        };
-        (StreamsGroupDescribeRequest) => {
-            None
-        };
-        (StreamsGroupDescribeResponse) => {
-            None
-        };
         ($name:ident) => {
             Some(reference_codec::<kafka_protocol::messages::$name>())
         };

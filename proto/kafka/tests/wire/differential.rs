@@ -6,43 +6,6 @@ use proptest::prelude::*;
 use crate::codecs::{self, Codec, ReferenceCodec};
 use crate::sample::{randomness, sample};
 
-/// API versions that the broker supports but the crate `kafka-protocol` does not. They are compared
-/// only with Kafka's Java classes.
-const LACKING: &[(&str, i16)] = &[
-    ("ListOffsetsRequest", 11),
-    ("ListOffsetsResponse", 11),
-    ("OffsetCommitRequest", 10),
-    ("OffsetFetchRequest", 10),
-    ("ApiVersionsRequest", 5),
-    ("ApiVersionsResponse", 5),
-    ("WriteTxnMarkersRequest", 2),
-    ("WriteTxnMarkersResponse", 2),
-    ("TxnOffsetCommitRequest", 6),
-    ("TxnOffsetCommitResponse", 6),
-    ("DescribeLogDirsRequest", 5),
-    ("DescribeLogDirsResponse", 5),
-    ("DeleteGroupsRequest", 3),
-    ("DeleteGroupsResponse", 3),
-    ("ShareFetchRequest", 2),
-    ("ShareFetchResponse", 2),
-    ("ShareAcknowledgeRequest", 2),
-    ("ShareAcknowledgeResponse", 2),
-    ("WriteShareGroupStateRequest", 1),
-    ("WriteShareGroupStateResponse", 1),
-    ("ReadShareGroupStateSummaryRequest", 1),
-    ("ReadShareGroupStateSummaryResponse", 1),
-    ("StreamsGroupHeartbeatRequest", 0),
-    ("StreamsGroupHeartbeatResponse", 0),
-    ("StreamsGroupHeartbeatRequest", 1),
-    ("StreamsGroupHeartbeatResponse", 1),
-    ("StreamsGroupDescribeRequest", 0),
-    ("StreamsGroupDescribeResponse", 0),
-    ("StreamsGroupDescribeRequest", 1),
-    ("StreamsGroupDescribeResponse", 1),
-    ("DescribeShareGroupOffsetsRequest", 1),
-    ("DescribeShareGroupOffsetsResponse", 1),
-];
-
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
@@ -79,7 +42,7 @@ fn every_served_version_is_compared() {
             }
         }
     }
-    assert_eq!(lacking, LACKING);
+    assert_eq!(lacking, []);
 }
 
 fn shared_versions(codec: &Codec, reference: &ReferenceCodec) -> std::ops::RangeInclusive<i16> {

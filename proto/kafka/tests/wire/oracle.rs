@@ -39,7 +39,7 @@ fn query_java_oracle(questions: &[String]) -> Vec<String> {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .expect("java 17 or newer is installed");
+        .expect("Java is installed");
     let mut stdin = java.stdin.take().unwrap();
     let text = questions.join("\n") + "\n";
     // Write on another thread, or the oracle's output would fill the pipe and deadlock both sides.

@@ -62,7 +62,7 @@ impl Cluster {
             let slots = fs::read(directory.join("janus-high-watermarks")).ok()?;
             // Find the partition's slot in the high watermark file. Each fixed-size slot starts
             // with a 4-byte CRC, then the topic id and partition, then the offset.
-            let mut entries = slots.chunks_exact(HIGH_WATERMARK_SLOT_BYTES);
+            let mut entries = slots.as_chunks::<HIGH_WATERMARK_SLOT_BYTES>().0.iter();
             let entry = entries.find_map(|slot| slot[4..].strip_prefix(&*key))?;
             Some(i64::from_be_bytes(*entry.first_chunk()?))
         });

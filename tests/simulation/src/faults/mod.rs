@@ -342,7 +342,7 @@ impl FaultInjector {
                 let node = place(at);
                 self.record_broker_stop(node, cluster);
                 let is_needed = cluster.metadata.with_image(|image| {
-                    image.partitions.values().any(|it| it.replicas == [id_of(node)].into())
+                    image.partitions.values().any(|it| it.replicas == [id_of(node)])
                 });
                 if is_needed && !self.storage.history.overlap {
                     cluster.kill(node);

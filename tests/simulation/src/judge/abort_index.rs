@@ -30,8 +30,8 @@ pub(super) fn stale_abort_entry(directory: &Path, log: &StoredLog) -> Option<i64
     let mut entries = Vec::new();
     for index in indexes.filter(|it| it.with_extension("log").is_file()) {
         let bytes = std::fs::read(index).ok()?;
-        let entry = |bytes: &[u8]| ((&bytes[2..]).get_i64(), (&bytes[18..]).get_i64());
-        entries.extend(bytes.chunks_exact(ENTRY_BYTES).map(entry));
+        let entry = |bytes: &[u8; ENTRY_BYTES]| ((&bytes[2..]).get_i64(), (&bytes[18..]).get_i64());
+        entries.extend(bytes.as_chunks().0.iter().map(entry));
     }
     entries.into_iter().filter(|it| !markers.remove(it)).map(|(_, offset)| offset).min()
 }

@@ -182,7 +182,7 @@ fn a_one_way_partition_holds_packets_until_it_heals() {
             let stream = if node == 1 { accept(1).await } else { connect(1).await.unwrap() };
             let (mut reader, mut writer) = stream.into_split();
             tokio::spawn(async move {
-                for number in 0.. {
+                for number in 0..u32::MAX {
                     writer.write_all(format!("{word}{number} ").as_bytes()).await.unwrap();
                     sleep(Duration::from_secs(1)).await;
                 }
@@ -219,7 +219,7 @@ fn a_power_cut_of_the_sender_leaves_no_gap_in_the_received_bytes() {
         run_for(&mut world, MILLISECOND);
         world.start(0, async {
             let mut stream = connect(1).await.unwrap();
-            for number in 0.. {
+            for number in 0..=u8::MAX {
                 stream.write_u8(number).await.unwrap();
                 sleep(Duration::from_millis(1)).await;
             }

@@ -161,7 +161,7 @@ async fn alter_config_periodically(
 ) {
     let mut asked = JoinSet::new();
     let first_us = clock.now_us();
-    for number in 0.. {
+    for number in 0..u64::MAX {
         let due_us = first_us + number * interval_us;
         clock.sleep_until(due_us).await;
         while asked.try_join_next().is_some() {}
