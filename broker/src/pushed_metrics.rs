@@ -72,6 +72,8 @@ impl PushedMetrics {
         page.write_gauge("janus_client_metrics_bytes", help, bytes);
         let help = "Pushed series that were unrequested, unsupported, repeated or over a limit";
         page.write_counter("janus_client_metrics_dropped_series_total", help, dropped);
-        client_metrics::write_series(&current, page);
+        if !current.is_empty() {
+            page.defer(move |page| client_metrics::write_series(&current, page));
+        }
     }
 }

@@ -3,11 +3,13 @@
 //! The number of connections, the request size and the duration of an exchange are bounded. A connection is
 //! closed after one response. New connections evict silent ones, and health probes never wait for scrapes.
 
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{StatusCode, Uri};
@@ -22,8 +24,9 @@ use hyper_util::service::TowerToHyperService;
 use recorder::{Cursor, EventCategory, ReplicaSample};
 use tls::{HandshakeLimiter, HandshakeSlot};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, Semaphore, mpsc};
 use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
 use util::procinfo;
 
 use crate::{MetricsPage, events};
@@ -179,14 +182,25 @@ async fn metrics(
         let mut page = MetricsPage::default();
         observed.write_metrics(&mut page);
         extra_metrics(&mut page);
-        page.finish()
+        page
     });
     match page.await {
-        Ok(page) => {
-            ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page).into_response()
-        }
+        Ok(page) => ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], body(page))
+            .into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
     }
+}
+
+/// A slow client holds a thread until the exchange's deadline, but delays no other scrape.
+fn body(page: MetricsPage) -> Body {
+    if !page.has_deferred() {
+        return page.finish().into();
+    }
+    let (sender, parts) = mpsc::channel(1);
+    tokio::task::spawn_blocking(move || {
+        page.send_in_parts(move |part| drop(sender.blocking_send(Ok::<_, Infallible>(part))));
+    });
+    Body::from_stream(ReceiverStream::new(parts))
 }
 
 async fn event_summary() -> Response {

@@ -1,6 +1,10 @@
 //! Writes metrics in the Prometheus text exposition format 0.0.4.
 
 use std::fmt::{Display, Write};
+use std::mem;
+
+/// The size from which deferred text is sent.
+const PART_BYTES: usize = 64 << 10;
 
 /// The Prometheus type of a metric family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,16 +20,20 @@ pub enum Kind {
 }
 
 /// The response body of one Prometheus scrape.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct MetricsPage {
     text: String,
+    deferred: Vec<Writer>,
+    /// Takes the text in parts, while the deferred families are written.
+    send: Option<Box<dyn FnMut(String) + Send>>,
 }
+
+type Writer = Box<dyn FnOnce(&mut MetricsPage) + Send>;
 
 /// A metric family: samples that share a name and differ in labels. Start each family only once per
 /// scrape.
-#[derive(Debug)]
 pub struct Family<'a> {
-    text: &'a mut String,
+    page: &'a mut MetricsPage,
     name: &'a str,
 }
 
@@ -40,7 +48,7 @@ impl MetricsPage {
         };
         let text = &mut self.text;
         writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}").expect("a String grows");
-        Family { text, name }
+        Family { page: self, name }
     }
 
     /// Writes a counter without labels.
@@ -54,8 +62,28 @@ impl MetricsPage {
     }
 
     /// Returns all written metrics in the Prometheus text format.
-    pub fn finish(self) -> String {
+    pub fn finish(mut self) -> String {
+        for write in mem::take(&mut self.deferred) {
+            write(&mut self);
+        }
         self.text
+    }
+
+    /// Adds families that are too large to keep in memory as text. `write` runs last, and only as
+    /// fast as the client reads, so it must hold no lock.
+    pub fn defer(&mut self, write: impl FnOnce(&mut MetricsPage) + Send + 'static) {
+        self.deferred.push(Box::new(write));
+    }
+
+    pub(crate) fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
+    }
+
+    /// Passes the text of [`Self::finish`] to `send` in parts.
+    pub(crate) fn send_in_parts(mut self, send: impl FnMut(String) + Clone + Send + 'static) {
+        let mut send_last = send.clone();
+        self.send = Some(Box::new(send));
+        send_last(self.finish());
     }
 }
 
@@ -72,27 +100,36 @@ impl Family<'_> {
         labels: &[(&str, &str)],
         value: impl Display,
     ) {
-        self.text.push_str(self.name);
-        self.text.push_str(suffix);
+        let text = &mut self.page.text;
+        text.push_str(self.name);
+        text.push_str(suffix);
         for (index, (name, value)) in labels.iter().enumerate() {
-            self.text.push(if index == 0 { '{' } else { ',' });
-            self.text.push_str(name);
-            self.text.push_str("=\"");
-            for character in value.chars() {
-                match character {
-                    '\\' => self.text.push_str("\\\\"),
-                    '"' => self.text.push_str("\\\""),
-                    '\n' => self.text.push_str("\\n"),
-                    other => self.text.push(other),
-                }
-            }
-            self.text.push('"');
+            text.push(if index == 0 { '{' } else { ',' });
+            text.push_str(name);
+            text.push_str("=\"");
+            push_escaped(text, value);
+            text.push('"');
         }
         if !labels.is_empty() {
-            self.text.push('}');
+            text.push('}');
         }
-        writeln!(self.text, " {value}").expect("a String grows");
+        writeln!(text, " {value}").expect("a String grows");
+        if let Some(send) = &mut self.page.send
+            && text.len() >= PART_BYTES
+        {
+            send(mem::replace(text, String::with_capacity(2 * PART_BYTES)));
+        }
     }
+}
+
+fn push_escaped(text: &mut String, mut value: &str) {
+    while let Some(at) = value.bytes().position(|it| matches!(it, b'\\' | b'"' | b'\n')) {
+        text.push_str(&value[..at]);
+        text.push('\\');
+        text.push_str(if value[at..].starts_with('\n') { "n" } else { &value[at..=at] });
+        value = &value[at + 1..];
+    }
+    text.push_str(value);
 }
 
 #[cfg(test)]
@@ -112,5 +149,25 @@ mod tests {
              lag{group=\"a\\\"b\\\\c\\nd\",partition=\"0\"} 7\nlag 0.25\n\
              # HELP in_total How many\n# TYPE in_total counter\nin_total 18446744073709551615\n"
         );
+    }
+
+    #[test]
+    fn deferred_families_are_sent_last_and_in_small_parts() {
+        let page = || {
+            let mut page = MetricsPage::default();
+            page.defer(|page| {
+                let mut family = page.start_family("pushed", Kind::Gauge, "Many");
+                (0..50_000).for_each(|it| family.write_sample(&[("id", &it.to_string())], it));
+            });
+            page.write_gauge("own", "One", 1);
+            page
+        };
+        let (sender, parts) = std::sync::mpsc::channel();
+        page().send_in_parts(move |part| sender.send(part).unwrap());
+        let parts = Vec::from_iter(parts);
+        assert!(parts.iter().all(|it| it.len() < PART_BYTES + 100));
+        assert!(parts[0].starts_with("# HELP own"));
+        assert!(parts.concat().ends_with("pushed{id=\"49999\"} 49999\n"));
+        assert_eq!(parts.concat(), page().finish());
     }
 }
