@@ -14,8 +14,8 @@ tools: own-build
 
 # See docs/internals/releasing.md. FLAGS='--only fuzz mirror' runs only those checks, and FLAGS=--only prints the table.
 RELEASE_RESULTS ?= $(HOME)/.cache/janus/release-check
-release-check: ## Run every check of a release, for many hours; resumes (root, Go, micromamba, network)
-	@deploy/setup/packages git python3
+release-check: tools-python ## Run every check of a release, for many hours; resumes (root, Go, micromamba, network)
+	@deploy/setup/packages git
 	@python3 -B tests/release/check.py $(RELEASE_RESULTS) $(FLAGS)
 
 PACKAGES ?= target/packages

@@ -18,7 +18,7 @@ bench: build tools-bench ## Compare Janus with Apache Kafka, for about an hour
 BENCH_RESULTS ?= $(HOME)/.cache/janus/benchmarks
 BENCH_PAGES ?= docs/benchmarks
 bench-pages: $(if $(wildcard $(BENCH_RESULTS)/programs),,build) tools-bench tools-mirrormaker tools-s3 ## Write all benchmark pages from one build, for hours
-	@deploy/setup/packages default-jdk-headless git kcat valgrind
+	@deploy/setup/packages git kcat valgrind
 	python3 tests/benchmarks/publish.py $(CARGO_TARGET_DIR)/release $(BENCH_RESULTS) $(BENCH_PAGES) $(FLAGS)
 
 # What 1,000, 10,000 and 100,000 partitions cost in each mode, and how long they are without leaders: 20 minutes.

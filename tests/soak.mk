@@ -49,7 +49,6 @@ soak-tests: build-test-programs build-tests tools-test ## Run the slow tests; FI
 
 # FLAGS=--help lists the scenarios.
 mirror-scenarios: build-test-programs tools-clients ## Fail over, fail back and promote between two Janus clusters
-	@deploy/setup/packages default-jdk-headless
 	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)
 	tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR)
 	STREAMS_LIBS=$(STREAMS_LIBS) $(ISOLATED) $(PYTHON_HOME)/bin/python -B -u \
@@ -66,7 +65,6 @@ deployment-scenarios: build-test-programs tools-clients ## Deploy, change and up
 
 # FLAGS=--help lists the scenarios. The seeds resume on the same commit.
 lab-scenarios: build-test-programs tools-clients ## Check what `janus lab test` says about 60 generated services
-	@deploy/setup/packages default-jdk-headless
 	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)
 	@tests/setup/frameworks $(FRAMEWORKS_HOME)
 	FRAMEWORKS_HOME=$(FRAMEWORKS_HOME) STREAMS_LIBS=$(STREAMS_LIBS) $(ISOLATED) $(PYTHON_HOME)/bin/python -B -u \

@@ -52,8 +52,8 @@ test-rest:
 	    lifetime-scripts long-targets
 
 # What can be known of the long targets without running them.
-long-targets:
-	@deploy/setup/packages git python3-venv
+long-targets: tools-python
+	@deploy/setup/packages git
 	python3 -B -m unittest discover --start-directory tests/release
 	tests/lint/lint-sources python-tests $(LINTERS_HOME)
 

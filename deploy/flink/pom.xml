@@ -5,7 +5,8 @@
   <version>1</version>
 
   <properties>
-    <flink.version>2.2.0</flink.version>
+    <!-- The latest Flink for which the Kafka connector exists, and the Java that it recommends. -->
+    <flink.version>2.2.1</flink.version>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <output.directory>${project.basedir}/target</output.directory>
@@ -20,7 +21,7 @@
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-databind</artifactId>
-      <version>2.18.2</version>
+      <version>2.23.1</version>
     </dependency>
     <!-- A Flink cluster provides these, so they are not in the jar. -->
     <dependency>
@@ -55,11 +56,11 @@
     <plugins>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.13.0</version>
+        <version>3.16.0</version>
       </plugin>
       <plugin>
         <artifactId>maven-shade-plugin</artifactId>
-        <version>3.6.0</version>
+        <version>3.6.2</version>
         <executions>
           <execution>
             <goals>

@@ -33,7 +33,6 @@ adoption-kraft: build-test-programs tools-test ## Adopt Kafka 4.4 and 3.9 cluste
 	    $(ISOLATED) $(PYTHON_HOME)/bin/python -u \
 	        tests/compatibility/adoption_kraft.py $$libs $(RESULTS)/adoption-kraft || exit 1; \
 	done
-	@deploy/setup/packages default-jdk-headless
 	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)
 	$(ISOLATED_PYTHON) -u tests/compatibility/adoption_kerberos.py '$(STREAMS_LIBS)/*' $(RESULTS)/adoption-kerberos
 
@@ -46,9 +45,9 @@ mirrormaker: build-test-programs tools-mirrormaker ## Migrate from and to Kafka 
 	    tests/compatibility/mirrormaker.py $(MIRRORMAKER_LIBS) $(RESULTS)/mirrormaker
 
 MOVING_MEMBERS ?= $(HOME)/.cache/janus/moving-members
-mirror: build-test-programs tools-clients ## Migrate from Kafka 3.9 and 4.4 with `janus mirror` (root)
-	@deploy/setup/packages default-jdk-headless systemd
-	tests/setup/moving-members $(MOVING_MEMBERS) $(TOOLS_HOME) $(KAFKA_CLIENTS_LIBS)
+mirror: build-test-programs tools-clients ## Migrate from Kafka 3.9 and 4.4 with `janus mirror` (root, Go)
+	@deploy/setup/packages systemd
+	tests/setup/moving-members $(MOVING_MEMBERS) $(KAFKA_CLIENTS_LIBS)
 	$(ISOLATED) $(PYTHON_HOME)/bin/python -u \
 	    tests/compatibility/mirror.py $(MOVING_MEMBERS) $(RESULTS)/mirror $(FLAGS)
 
@@ -63,7 +62,7 @@ alerts: $(PROMETHEUS_HOME)/usr/bin/promtool ## Test the alerts for mirrors and b
 	$< check config deploy/prometheus/prometheus.yml
 	$< test rules tests/compatibility/mirror-alert-tests.yml
 
-dashboards: $(PROMETHEUS_HOME)/usr/bin/prometheus alerts build-test-programs ## Check the recording rules in Prometheus (root)
+dashboards: $(PROMETHEUS_HOME)/usr/bin/prometheus alerts build-test-programs tools-python ## Check the recording rules in Prometheus (root)
 	$(ISOLATED_PYTHON) tests/compatibility/dashboards.py $< $(RESULTS)/dashboards
 
 # Runs the Flink job on the shop's events, and compares its output with a batch computation.

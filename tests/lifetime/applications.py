@@ -44,7 +44,7 @@ class Application:
     # The topic that it consumes.
     topic = ""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         self.world, self.notes, self.state = world, world.notes, "stopped"
 
     def enter(self, state: str, load: Load) -> None:
@@ -106,7 +106,7 @@ class Producer(Application):
 class Table(Application):
     KEYS = 7
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         super().__init__(world)
         self.updates = itertools.count()
 
@@ -125,7 +125,7 @@ class Pipeline(Application):
     STATES = ("running", "stopped", "backlog", "open")
     topic = ORDERS
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         super().__init__(world)
         self.writer: Writer | None = None
         self.consumer: Consumer | None = None

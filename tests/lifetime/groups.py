@@ -26,7 +26,7 @@ SESSION_TIMEOUT = 45
 class Group(Application):
     STATES = ("running", "stopped", "backlog")
 
-    def __init__(self, world: "World", name: str, topic: str) -> None:
+    def __init__(self, world: World, name: str, topic: str) -> None:
         super().__init__(world)
         self.name, self.topic = name, topic
         self.finished = self.notes.finished.setdefault(name, {})
@@ -129,7 +129,7 @@ class Group(Application):
 
 
 class ConsumerGroup(Group):
-    def __init__(self, world: "World", protocol: str, name: str = "") -> None:
+    def __init__(self, world: World, protocol: str, name: str = "") -> None:
         super().__init__(world, name or f"shop.{protocol}", EVENTS)
         self.protocol = protocol
 
@@ -165,7 +165,7 @@ class Workers(Group):
     # In seconds, with a margin to the default of `share.record.lock.duration.ms`.
     LOCK_DURATION = 25
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         super().__init__(world, "shop.workers", JOBS)
         self.held: list[Message] = []
         # Until when, and under which leaders, the locks of the held jobs last.

@@ -72,7 +72,7 @@ class Run:
         return verdicts
 
     @staticmethod
-    def load(directory: Path) -> "Run":
+    def load(directory: Path) -> Run:
         summary = json.loads((directory / "run.json").read_text())
         played: dict[int, Played] = {}
         for it in map(json.loads, (directory / "steps.jsonl").read_text().splitlines()):

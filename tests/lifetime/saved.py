@@ -34,7 +34,7 @@ class SavedTopic:
     later_runs: int = 0
 
     @staticmethod
-    def of(topic: Topic, since: int) -> "SavedTopic":
+    def of(topic: Topic, since: int) -> SavedTopic:
         """Follows a backup that began at `since`. It may lack the records that were acknowledged meanwhile."""
         records = {name: replace(it) for name, it in topic.records.items()}
         for it in records.values():
@@ -42,7 +42,7 @@ class SavedTopic:
                 it.fate = Fate.UNKNOWN
         return SavedTopic(since, Topic(True, since, records, {*topic.ambiguous}))
 
-    def mixed_with(self, later: "SavedTopic") -> "SavedTopic":
+    def mixed_with(self, later: SavedTopic) -> SavedTopic:
         """Only some machines have made the later run, so each partition may come from either."""
         records, absent = {}, (Fate.DELETED, Fate.UNCOMMITTED)
         for name, new in later.topic.records.items():

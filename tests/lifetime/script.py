@@ -16,13 +16,13 @@ class Step:
         return f"{self.name}: {options}" if options else self.name
 
     @staticmethod
-    def parse(line: str) -> "Step":
+    def parse(line: str) -> Step:
         name, _, options = line.partition(":")
         if malformed := [it for it in options.split() if "=" not in it]:
             raise ValueError(f"`{malformed[0]}` is no key=value")
         return Step(name.strip(), dict(it.split("=", 1) for it in options.split()))
 
-    def without(self, key: str) -> "Step":
+    def without(self, key: str) -> Step:
         return Step(self.name, {name: value for name, value in self.options.items() if name != key})
 
 

@@ -32,7 +32,7 @@ class StreamThread:
 class StreamsGroup(ConsumerGroup):
     """Uses the classic protocol while the cluster has no streams groups, so its next start converts the group."""
 
-    def __init__(self, world: "World") -> None:
+    def __init__(self, world: World) -> None:
         super().__init__(world, "classic", "shop.streams")
 
     def join(self) -> Consumer | StreamThread:

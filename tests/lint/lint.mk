@@ -32,9 +32,7 @@ lint-clients: tools-java
 	tests/lint/lint-sources go
 	tests/lint/lint-sources java '$(KAFKA_CLIENTS_LIBS)/*:$(STREAMS_LIBS)/*:$(FLINK_BUILD)/libs/*'
 
-# Other builds of Node.js include npm, and conflict with Debian's package of it.
-lint-javascript:
-	@command -v npm >/dev/null || deploy/setup/packages nodejs npm
+lint-javascript: tools-node
 	tests/lint/lint-sources javascript $(LINTERS_HOME)
 
 lint-workflows:

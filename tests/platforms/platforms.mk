@@ -2,13 +2,13 @@
 
 export TESTCONTAINERS_HOME ?= $(HOME)/.cache/janus/testcontainers
 CONTAINER_PACKAGES = containernetworking-plugins debootstrap golang-github-containernetworking-plugin-dnsname \
-    default-jdk-headless kcat maven podman podman-compose python3-venv runc
+    kcat maven podman podman-compose runc
 
 ##@ Test other platforms
 
 # Builds the image of deploy/docker and runs it in real containers, in both modes; as root. The stage that
 # compiles takes the test programs; COMPILE=1 has it compile, which takes ten minutes and more.
-containers: build-test-programs ## Test the container image and Testcontainers on Podman (root, Go)
+containers: build-test-programs tools-jdk ## Test the container image and Testcontainers on Podman (root, Go)
 	@deploy/setup/packages $(CONTAINER_PACKAGES)
 	@tests/setup/images
 	@tests/setup/testcontainers $(TESTCONTAINERS_HOME)
@@ -17,8 +17,8 @@ containers: build-test-programs ## Test the container image and Testcontainers o
 
 # Operates the Helm chart on a one-node Kubernetes in private namespaces, in both modes; as root, with micromamba.
 KUBERNETES_HOME ?= $(HOME)/.cache/janus/kubernetes
-kubernetes: build-test-programs ## Test the Helm chart (root, micromamba)
-	@deploy/setup/packages debootstrap iproute2 nftables openssl procps python3-venv
+kubernetes: build-test-programs tools-python ## Test the Helm chart (root, micromamba)
+	@deploy/setup/packages debootstrap iproute2 nftables openssl procps
 	@tests/setup/python $(PYTHON_HOME)
 	tests/setup/kubernetes $(KUBERNETES_HOME)
 	$(PYTHON_HARNESS) tests/platforms/kubernetes/node $(KUBERNETES_HOME) $(PYTHON_HOME)/bin/python -u \

@@ -119,7 +119,7 @@ def report(results: dict[str, Result], commit: str) -> int:
         rows.append((name, it.status, it.commit, minutes, it.note))
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
-        print("  ".join(map(str.ljust, row, widths)).rstrip())
+        print("  ".join(map(str.ljust, row, widths, strict=True)).rstrip())
     passed = sum((it.status, it.commit) == (PASSED, commit) for it in results.values())
     print(f"\n{passed} of {len(results)} checks have passed on {commit}.")
     if any(it.status == FAILED for it in results.values()):

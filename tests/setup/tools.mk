@@ -1,6 +1,8 @@
 # Installs the programs and libraries that tests and linters use.
 
 TOOLS_HOME ?= $(HOME)/.cache/janus/tools
+# tests/setup/runtime links programs there.
+export PATH := $(TOOLS_HOME)/bin:$(PATH)
 KAFKA_HOME ?= $(HOME)/.cache/janus/kafka-4.3.0
 export KAFKA_CLIENTS_LIBS ?= $(KAFKA_HOME)/libs
 # The last version with ZooKeeper.
@@ -16,27 +18,36 @@ CLIENT_PACKAGES = kcat default-jre-headless maven openssl python3-venv zookeeper
 TEST_PACKAGES = chromium chromium-driver chromium-headless-shell systemd \
     krb5-admin-server krb5-kdc krb5-user libsasl2-modules-gssapi-mit
 
-tools-nextest: tools
+tools-python:
 	@deploy/setup/packages python3-venv
+	@tests/setup/runtime $(TOOLS_HOME) python
+
+tools-jdk: tools-nextest
+	@tests/setup/runtime $(TOOLS_HOME) java
+
+tools-node: tools-python
+	@tests/setup/runtime $(TOOLS_HOME) node
+
+tools-nextest: tools tools-python
 	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-nextest 0.9.132
 
 tools-check: tools-nextest
-	@deploy/setup/packages python3-venv shellcheck
+	@deploy/setup/packages shellcheck
 	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-deny 0.19.0
 	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-machete 0.9.1
 
-tools-java:
-	@deploy/setup/packages maven default-jdk-headless
+tools-java: tools-jdk
+	@deploy/setup/packages maven
 	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
 	@tests/setup/kafka 4.4.0 $(KAFKA_BENCH_HOME)
 	@tests/setup/jars deploy/flink/pom.xml $(FLINK_BUILD)/libs
 	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)
 
 tools-compatibility: tools-java
-	@deploy/setup/packages iproute2 kcat python3 zookeeper
+	@deploy/setup/packages iproute2 kcat zookeeper
 
 # All that `make test` needs. Kafka 3.9 has a ZooKeeper with TLS.
-tools-clients: tools-nextest
+tools-clients: tools-jdk
 	@deploy/setup/packages $(CLIENT_PACKAGES)
 	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
 	@tests/setup/kafka 4.4.0 $(KAFKA_BENCH_HOME)
@@ -46,13 +57,11 @@ tools-clients: tools-nextest
 tools-test: tools-clients ## Install all that the end-to-end tests need
 	@deploy/setup/packages $(TEST_PACKAGES)
 
-tools-s3:
-	@deploy/setup/packages curl openssl python3-venv
+tools-s3: tools-python
+	@deploy/setup/packages curl openssl
 	@TOOLS_HOME=$(TOOLS_HOME) tests/setup/seaweedfs --install
 
-tools-applications: tools-clients
-	@deploy/setup/packages default-jdk-headless
-	@command -v npm >/dev/null || deploy/setup/packages nodejs npm
+tools-applications: tools-clients tools-node
 	@tests/setup/applications $(JANUS_APPLICATIONS) $(KAFKA_CLIENTS_LIBS)
 
 tools-bench: tools-test

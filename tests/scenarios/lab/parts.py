@@ -52,7 +52,7 @@ class Parts:
         return [f"{it.name}={value}" for it in fields(self) if (value := getattr(self, it.name)) != it.default]
 
     @staticmethod
-    def parse(words: list[str]) -> "Parts":
+    def parse(words: list[str]) -> Parts:
         return Parts(**dict(it.split("=") for it in words))
 
     def hazards(self) -> dict[str, bool]:

@@ -28,10 +28,10 @@ class Field:
     name: str
     kind: str
     default: int = 0
-    children: list["Field"] = field(default_factory=list)
+    children: list[Field] = field(default_factory=list)
     is_nullable: bool = False
 
-    def arrays(self) -> Iterator["Field"]:
+    def arrays(self) -> Iterator[Field]:
         if self.kind.startswith("[]"):
             yield self
         for child in self.children:
