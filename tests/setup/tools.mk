@@ -3,6 +3,7 @@
 TOOLS_HOME ?= $(HOME)/.cache/janus/tools
 # tests/setup/runtime links programs there.
 export PATH := $(TOOLS_HOME)/bin:$(PATH)
+export NODE_USE_SYSTEM_CA ?= 1
 KAFKA_HOME ?= $(HOME)/.cache/janus/kafka-4.3.0
 export KAFKA_CLIENTS_LIBS ?= $(KAFKA_HOME)/libs
 # The last version with ZooKeeper.
@@ -22,7 +23,9 @@ tools-python:
 	@deploy/setup/packages python3-venv
 	@tests/setup/runtime $(TOOLS_HOME) python
 
+# Maven's package brings the system's certificate authorities for Java.
 tools-jdk: tools-nextest
+	@deploy/setup/packages maven
 	@tests/setup/runtime $(TOOLS_HOME) java
 
 tools-node: tools-python
@@ -37,7 +40,6 @@ tools-check: tools-nextest
 	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-machete 0.9.1
 
 tools-java: tools-jdk
-	@deploy/setup/packages maven
 	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
 	@tests/setup/kafka 4.4.0 $(KAFKA_BENCH_HOME)
 	@tests/setup/jars deploy/flink/pom.xml $(FLINK_BUILD)/libs
