@@ -52,7 +52,7 @@ mod zookeeper;
 pub use apache_kafka::{KafkaCluster, KafkaOptions, KafkaRelease};
 pub use bucket::BUCKET_SETTING;
 pub use paths::ServerPaths;
-pub use ports::BASE_MAX;
+pub use ports::{BASE_MAX, PortReservations};
 pub use process::{Process, ProcessState, cpu_ticks};
 pub use restart::wait_until_in_sync;
 pub use start::{StartResult, UpOptions};

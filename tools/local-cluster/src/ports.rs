@@ -101,7 +101,7 @@ pub(super) struct ServerCounts {
 /// Port reservations that keep other `janus` processes from choosing the same ports. Released on
 /// drop.
 #[derive(Debug, Default)]
-pub(super) struct PortReservations(Vec<UnixListener>);
+pub struct PortReservations(Vec<UnixListener>);
 
 impl PortReservations {
     /// Reserves one port. Returns false if it is already reserved or in use.

@@ -68,6 +68,13 @@ pub struct StartResult {
     claims: PortReservations,
 }
 
+impl StartResult {
+    /// For a caller that stops servers later, and needs their ports to stay free.
+    pub fn take_ports(&mut self) -> PortReservations {
+        std::mem::take(&mut self.claims)
+    }
+}
+
 impl LocalCluster {
     /// Creates the cluster if needed and starts its stopped servers. They are ready once
     /// [`LocalCluster::wait_until_ready_restarting_exited`] has returned.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use admin_client::Bootstrap;
@@ -10,11 +11,12 @@ use async_trait::async_trait;
 use fault_injection::{ClockSkewControl, FaultyDisk, Network};
 use health::{Mode, Role, ServerId, Status};
 use local_cluster::{
-    BUCKET_SETTING, LocalCluster, ServerPaths, ServerSelector, ServerTarget, StartResult,
-    UpOptions, find_binaries_directory,
+    BUCKET_SETTING, LocalCluster, PortReservations, ServerPaths, ServerSelector, ServerTarget,
+    StartResult, UpOptions, find_binaries_directory,
 };
 use tempfile::TempDir;
 use tokio::time::sleep;
+use util::locks::lock;
 
 use super::{
     DetectionTimeout, ELECTION, ENSEMBLE, FaultCapabilities, HEARTBEAT, REBALANCE_DELAY,
@@ -40,6 +42,8 @@ pub struct JanusCluster {
     switches: bool,
     has_bucket: bool,
     topology: RegionTopology,
+    /// Keeps other clusters off the ports of killed servers.
+    ports: Mutex<PortReservations>,
     /// The cluster's temporary directory, deleted on drop.
     _folder: TempDir,
 }
@@ -120,6 +124,7 @@ impl JanusCluster {
             switches: false,
             has_bucket: false,
             topology: RegionTopology::default(),
+            ports: Mutex::default(),
             _folder: folder,
         })
     }
@@ -132,6 +137,17 @@ impl JanusCluster {
             self.cluster.create_bucket()?;
         }
         self.cluster.up_without_waiting(&self.options).await
+    }
+
+    async fn keep_ports_and_wait_until_ready(&self, mut started: StartResult) -> Result<()> {
+        *lock(&self.ports) = started.take_ports();
+        self.cluster.wait_until_ready_restarting_exited(&mut started).await
+    }
+
+    async fn stop_and_release_ports(&self) -> Result<()> {
+        self.cluster.down().await?;
+        *lock(&self.ports) = PortReservations::default();
+        Ok(())
     }
 
     fn apply_topology(&self) {
@@ -192,9 +208,9 @@ impl SystemUnderTest for JanusCluster {
     }
 
     async fn start_empty_cluster(&self) -> Result<()> {
-        let mut started = self.launch().await?;
+        let started = self.launch().await?;
         self.apply_topology();
-        self.cluster.wait_until_ready_restarting_exited(&mut started).await?;
+        self.keep_ports_and_wait_until_ready(started).await?;
         if self.switches {
             // Start ZooKeeper now, so that slow JVM startup is not measured as part of the switch.
             self.cluster.start_ensemble().await?;
@@ -202,9 +218,10 @@ impl SystemUnderTest for JanusCluster {
         if self.switches && self.cluster.network().is_some() {
             // Restart the cluster, because servers read the addresses of the ZooKeeper proxies only
             // at startup.
-            self.cluster.down().await?;
+            self.stop_and_release_ports().await?;
             self.apply_topology();
-            self.cluster.up(&UpOptions::default()).await?;
+            let started = self.cluster.up_without_waiting(&UpOptions::default()).await?;
+            self.keep_ports_and_wait_until_ready(started).await?;
             self.cluster.start_ensemble().await?;
         }
         Ok(())
@@ -221,7 +238,7 @@ impl SystemUnderTest for JanusCluster {
             }
         }
         self.cluster.set_bucket_down(false)?;
-        self.cluster.down().await?;
+        self.stop_and_release_ports().await?;
         self.cluster.network().into_iter().for_each(Network::stop_proxies_and_clear_links);
         self.cluster.wipe().await
     }
