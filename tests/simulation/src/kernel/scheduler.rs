@@ -4,8 +4,8 @@
 //! timeout of that call sets its wake-up time. When no process can run, time jumps to the next
 //! timeout or packet arrival.
 //!
-//! A write to a runtime's eventfd (its alarm) makes the process runnable. Otherwise, wake-ups
-//! between nodes that share an in-memory store would be lost.
+//! A write to a runtime's eventfd (its alarm) makes the process runnable. `World` finds the wake-ups
+//! that write none, such as those between nodes that share an in-memory store.
 
 use std::task::Waker;
 
