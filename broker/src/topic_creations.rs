@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use group_state::Name;
 use util::locks;
 
-/// An attempt ends within this time.
+/// The timeout of one attempt to create a topic.
 pub(crate) const ATTEMPT_MS: i64 = 30_000;
 /// The pause after an attempt. It doubles with each failure in a row.
 const PAUSE_MS: i64 = 1_000;

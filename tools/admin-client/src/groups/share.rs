@@ -74,7 +74,7 @@ impl Client {
         }))
     }
 
-    /// No request removes another member of a share group, so this leaves in each member's name.
+    /// Sends each member's last heartbeat for it, because no request removes a member of a share group.
     pub(super) async fn remove_share_members(&mut self, described: &Group) -> Result<()> {
         let group = described.group.as_str();
         for member in &described.members {

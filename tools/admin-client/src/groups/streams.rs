@@ -90,7 +90,7 @@ impl Client {
         Ok(inputs.collect())
     }
 
-    /// No request removes another member of a streams group, so this leaves in each member's name.
+    /// Sends each member's last heartbeat for it, because no request removes a member of a streams group.
     pub(super) async fn remove_streams_members(&mut self, described: &Group) -> Result<()> {
         let group = described.group.as_str();
         for member in &described.members {
