@@ -25,7 +25,8 @@ def replace(path: str, *sources: str) -> None:
 
 
 def authority(name: str) -> None:
-    run(f"openssl req -x509 {NEW_KEY} -subj /CN={name} -days 90 -keyout {name}.key -out {name}.crt")
+    usage = "-addext keyUsage=critical,keyCertSign,cRLSign"
+    run(f"openssl req -x509 {NEW_KEY} {usage} -subj /CN={name} -days 90 -keyout {name}.key -out {name}.crt")
 
 
 def issue(name: str, subject: str, issuer: str = "ca", days: int = 30) -> None:
