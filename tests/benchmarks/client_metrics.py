@@ -113,6 +113,8 @@ class Benchmark:
 
     def rate(self) -> float:
         """The MB/s of a producer that writes as fast as it can."""
+        # Every instance pushes once meanwhile. The disk also rests, so the run without pushes waits too.
+        time.sleep(INTERVAL_S)
         written = seconds = 0.0
         end = time.monotonic() + self.sizes.seconds
         with repeated(self.scrape, INTERVAL_S):
@@ -127,7 +129,6 @@ class Benchmark:
             connections = (Connection(self.cluster.bootstrap, f"client-{it}") for it in range(self.sizes.clients))
             instances = itertools.cycle([Instance(stack.enter_context(closing(it))) for it in connections])
             stack.enter_context(repeated(lambda: next(instances).push(), INTERVAL_S / self.sizes.clients))
-            time.sleep(INTERVAL_S)
             rate = self.rate()
         [kept] = re.findall(rb"^janus_client_metrics_instances (\d+)", self.scrape(), re.MULTILINE)
         assert int(kept) == self.sizes.clients, f"the broker has {int(kept)} instances"
