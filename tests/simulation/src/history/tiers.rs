@@ -98,9 +98,11 @@ fn tier_topic(rng: &mut ScenarioRng, topic: &mut Topic) {
         return;
     }
     topic.settings.push(new_setting(ENABLE, true));
+    // Brokers reject a local retention above the total.
+    let total = topic.setting("retention.bytes").and_then(|it| it.parse().ok()).unwrap_or(u64::MAX);
     topic.settings.push(match topic.setting("retention.ms").is_none() && rng.one_in(3) {
         true => new_setting("local.retention.ms", rng.between(1, 1_000)),
-        false => new_setting("local.retention.bytes", rng.between(1, 1_000)),
+        false => new_setting("local.retention.bytes", rng.between(1, 1_000).min(total)),
     });
     if topic.setting("internal.segment.bytes").or(topic.setting("segment.ms")).is_none() {
         topic.settings.push(new_setting("segment.ms", rng.between(100, 500)));
