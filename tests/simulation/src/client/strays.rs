@@ -67,7 +67,11 @@ impl Client {
         };
         let plan = strays::plan_restore(reports, &selection, original.as_slice(), &options)?;
         for (broker, request) in plan.requests() {
-            match self.wire.call(*broker, request, 0).await?.error {
+            // As `janus strays restore` does, this waits for a commit, which a slow ensemble delays.
+            let usual = self.wire.timeout.replace(admin_client::CALL_TIMEOUT);
+            let response = self.wire.call(*broker, request, 0).await;
+            self.wire.timeout = usual;
+            match response?.error {
                 // The broker may have deleted it since it was listed.
                 Some(error) if error.starts_with("no such stray") => return Ok(()),
                 Some(error) => return Err(error.into()),
