@@ -45,16 +45,13 @@ pub(crate) fn all_codecs() -> Vec<Codec> {
         schemas.swap_remove(at)
     };
 
-    macro_rules! reference {
-        ($name:ident) => {
-            Some(reference_codec::<kafka_protocol::messages::$name>())
-        };
-    }
     macro_rules! apis {
         ($($request:ident $response:ident;)*) => { $(
             let (request, response) = (take(stringify!($request)), take(stringify!($response)));
-            codecs.push(message_codec::<$request>(request, reference!($request)));
-            codecs.push(message_codec::<$response>(response, reference!($response)));
+            let reference = reference_codec::<kafka_protocol::messages::$request>();
+            codecs.push(message_codec::<$request>(request, reference));
+            let reference = reference_codec::<kafka_protocol::messages::$response>();
+            codecs.push(message_codec::<$response>(response, reference));
         )* };
     }
     kafka::with_every_api!(apis);
@@ -103,7 +100,7 @@ where
     ReferenceCodec { versions: T::VERSIONS, recode: recode_with_reference::<T> }
 }
 
-fn message_codec<M>(schema: schema::Message, reference: Option<ReferenceCodec>) -> Codec
+fn message_codec<M>(schema: schema::Message, reference: ReferenceCodec) -> Codec
 where
     M: Message + Default + PartialEq + std::fmt::Debug,
 {
@@ -114,7 +111,7 @@ where
         recode: |bytes, from, to| recode(bytes, from, to, M::decode, M::encode),
         read_twice: |bytes, version| assert_round_trip(bytes, version, M::decode, M::encode),
         read: |bytes, version| M::decode(&mut Decoder::new(bytes), version).map(drop),
-        reference,
+        reference: Some(reference),
     }
 }
 
