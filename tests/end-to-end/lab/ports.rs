@@ -1,4 +1,4 @@
-//! Tests that labs can share a machine.
+//! Tests that two `janus lab` clusters on one machine never use the same ports.
 
 use health::ServerId;
 use lab::system::{JanusCluster, Signal, SystemUnderTest};

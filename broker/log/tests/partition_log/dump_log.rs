@@ -52,7 +52,7 @@ fn run_dump_log_segments(files: &[PathBuf], arguments: &[&str], offsets: OffsetL
     let output = Command::new("java")
         .args(["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable"])
         .args(["-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"])
-        // Kafka and its compression libraries use both, and the JVM would warn on stderr.
+        // Silence the JVM's warnings about JNI and `sun.misc.Unsafe`, which Kafka's jars use.
         .args(["--enable-native-access=ALL-UNNAMED", "--sun-misc-unsafe-memory-access=allow"])
         .arg(format!("-XX:SharedArchiveFile={}", libs.with_file_name("classes.jsa").display()))
         .arg("-cp")

@@ -98,7 +98,7 @@ fn tier_topic(rng: &mut ScenarioRng, topic: &mut Topic) {
         return;
     }
     topic.settings.push(new_setting(ENABLE, true));
-    // Brokers reject a local retention above the total.
+    // `local.retention.bytes` above `retention.bytes` gets INVALID_CONFIG.
     let total = topic.setting("retention.bytes").and_then(|it| it.parse().ok()).unwrap_or(u64::MAX);
     topic.settings.push(match topic.setting("retention.ms").is_none() && rng.one_in(3) {
         true => new_setting("local.retention.ms", rng.between(1, 1_000)),
