@@ -87,7 +87,10 @@ impl CopyFinder<'_> {
                 } => {
                     let deleted = ordered_start_offset.max(expired_below).max(subject.tiered_end);
                     let lacked = records.lacked_by(log_start_offset, deleted);
-                    if records.is_same_log(is_compared)
+                    // A torn write has no batch to compare, so it is enough that its offset is still stored.
+                    let is_tiered_torn_write =
+                        request.last_epoch.is_none() && request.end_offset <= subject.tiered_end;
+                    if records.is_same_log(is_compared || is_tiered_torn_write)
                         && (lacked.is_empty() || subject.has_expired(lacked, size_bytes).await)
                     {
                         expired_below = expired_below.max(log_start_offset);
