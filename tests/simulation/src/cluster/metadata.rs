@@ -56,6 +56,8 @@ struct ObserverState {
     leading: BTreeMap<(Uuid, i32), (Option<BrokerId>, Time)>,
     /// The replicas of each partition, and the time of their assignment.
     assigned: BTreeMap<(Uuid, i32), (Vec<BrokerId>, Time)>,
+    /// The brokers that have ever been in each partition's ISR.
+    ever_in_sync: BTreeMap<(Uuid, i32), BTreeSet<BrokerId>>,
     /// How many topics of each name were deleted.
     deletions: BTreeMap<Arc<str>, u32>,
     /// The time of the last mode switch.
@@ -193,6 +195,11 @@ impl MetadataObserver {
         partition: i32,
     ) -> Option<(Option<BrokerId>, Time)> {
         self.lock().leading.get(&(topic, partition)).copied()
+    }
+
+    /// The brokers that have ever been in a partition's ISR.
+    pub fn ever_in_sync(&self, partition: (Uuid, i32)) -> BTreeSet<BrokerId> {
+        self.lock().ever_in_sync.get(&partition).cloned().unwrap_or_default()
     }
 
     /// When the list of a partition's replicas last changed.
@@ -372,6 +379,7 @@ impl ObserverState {
         if partition.recovering && self.unclean_epochs.insert(key, epoch) != Some(epoch) {
             self.unclean_elections.push(key);
         }
+        self.ever_in_sync.entry(key).or_default().extend(&partition.isr);
         let leading = self.leading.entry(key).or_insert_with(|| (partition.leader, now()));
         if leading.0 != partition.leader {
             *leading = (partition.leader, now());

@@ -70,6 +70,7 @@ impl LossTracker {
         &mut self,
         history: &History,
         image: &ClusterImage,
+        ever_in_sync: impl Fn(LogId) -> BTreeSet<i32>,
         unreadable: impl Fn(LogId) -> Vec<i32>,
     ) -> Vec<LogId> {
         let mut exposed = Vec::new();
@@ -91,7 +92,9 @@ impl LossTracker {
                     });
                 }
             }
-            if exceeds_failure_model(history, image, partition, events) {
+            if exceeds_failure_model(history, image, partition, events)
+                || have_all_lost_their_disks(&ever_in_sync(*id), events)
+            {
                 exposed.push(*id);
             }
             let is_complete =
@@ -100,6 +103,14 @@ impl LossTracker {
         });
         exposed
     }
+}
+
+/// A partition that is created while brokers are down starts with a smaller ISR, so that fewer than
+/// `min.insync.replicas` disks may be all that it has.
+fn have_all_lost_their_disks(brokers: &BTreeSet<i32>, events: &[LossEvent]) -> bool {
+    let has_lost_disk =
+        |id: &i32| events.iter().any(|it| (it.broker, it.loss) == (*id, LossKind::Disk));
+    !brokers.is_empty() && brokers.iter().all(has_lost_disk)
 }
 
 /// Whether brokers sync once a replica has failed, and nothing in the history delays that.

@@ -220,7 +220,8 @@ impl FaultInjector {
             _ => None,
         });
         let unreadable: Vec<i32> = unreadable.collect();
-        exposed.extend(losses.find_excessive_losses(history, &image, |log| {
+        let ever_in_sync = |log| cluster.metadata.ever_in_sync(log);
+        exposed.extend(losses.find_excessive_losses(history, &image, ever_in_sync, |log| {
             let corrupt = corruption.unrepaired().filter(|it| it.0 == log).map(|it| it.2);
             corrupt.chain(missing.map(id_of)).chain(unreadable.iter().copied()).collect()
         }));
