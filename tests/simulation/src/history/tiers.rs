@@ -20,6 +20,8 @@ const ENABLE: &str = metadata::REMOTE_STORAGE_ENABLE;
 const TOPIC: &str = "t";
 /// The approximate time in which faults begin.
 const ACTIVE_MS: u64 = 5_000;
+/// A prime, because the seed's remainders also choose the mode and a slow ensemble.
+const ROLLBACK_ONE_IN: u64 = 31;
 
 impl History {
     /// A retention time that no record reaches during a run, unless a clock jumps.
@@ -46,6 +48,7 @@ impl History {
 
 pub(super) fn generate(rng: &mut ScenarioRng, seed: u64, is_recommended: bool) -> History {
     let mut history = match rng.below(10) {
+        _ if seed.is_multiple_of(ROLLBACK_ONE_IN) => rolled_back_cluster(rng, seed),
         0..3 => storage::generate(rng, seed, Some(FaultFamily::Tier), is_recommended),
         3 => with_late_share_group(queues::generate(rng, seed)),
         4 | 5 => mirrors::generate(rng, seed),
@@ -82,7 +85,10 @@ pub(super) fn tier_some_topics(rng: &mut ScenarioRng, history: &mut History) {
 
 fn enable_bucket(rng: &mut ScenarioRng, history: &mut History) {
     history.set_server_setting(URL, "file:///bucket");
-    history.set_server_setting(History::TIER_TASK_INTERVAL, *rng.one_of(&[100, 200, 500]));
+    let interval_ms = *rng.one_of(&[100, 200, 500]);
+    if history.setting(History::TIER_TASK_INTERVAL).is_none() {
+        history.set_server_setting(History::TIER_TASK_INTERVAL, interval_ms);
+    }
     history.set_server_setting("janus.remote.object.bytes", *rng.one_of(&[512, 2_000, 16_000]));
     if !rng.one_in(4) {
         history.set_server_setting("janus.remote.upload.interval.ms", rng.below(1_500));
@@ -183,6 +189,39 @@ fn three_brokers(rng: &mut ScenarioRng, seed: u64) -> History {
     history
 }
 
+/// Every broker is restored from a backup, and the metadata from those brokers. One upload lies
+/// between, so the bucket has a later manifest, but often still the same owner token.
+fn rolled_back_cluster(rng: &mut ScenarioRng, seed: u64) -> History {
+    let mut history =
+        History { seed, brokers: 3, controllers: 1, overlap: true, ..History::default() };
+    let (replicas, settings) =
+        (rng.some_of(&[1, 2, 3], 3), vec![new_setting("internal.segment.bytes", 600)]);
+    history.topics.push(Topic { name: TOPIC.into(), partitions: 1, replicas, settings });
+    // Long enough for producers to write before the leader's next look at the bucket.
+    let interval_ms = rng.between(2_000, 5_000);
+    history.set_server_setting(History::TIER_TASK_INTERVAL, interval_ms);
+    let backup_ms = rng.between(2 * interval_ms, 4 * interval_ms);
+    let restore_ms = backup_ms + interval_ms;
+    let produce =
+        || ClientOperation::Produce { to: partition(), records: 2, bytes: 100, key: None };
+    let steps = vec![
+        step(produce(), 5, 0),
+        wait(backup_ms + 50),
+        step(produce(), 20, 0),
+        wait(restore_ms + 500),
+        step(produce(), 40, 400),
+    ];
+    add_client(&mut history, ProducerKind::Once, steps);
+    add_fault(&mut history, backup_ms, 0, FaultKind::Operator(OperatorFault::Backup));
+    let brokers =
+        [1, 2, 3].map(|it| (AffectedDisks::Of(Machine::Broker(it)), DiskContents::Backup));
+    for (disks, with) in [(AffectedDisks::Store, DiskContents::Empty)].into_iter().chain(brokers) {
+        let replace = OperatorFault::Replace { disks, with };
+        add_fault(&mut history, restore_ms, 500, FaultKind::Operator(replace));
+    }
+    history
+}
+
 /// A producer gets no response, and retries at a replica that has never had its batch.
 fn add_retry_at_new_replica(rng: &mut ScenarioRng, history: &mut History) {
     let all = history.topics[0].replicas.clone();
@@ -220,7 +259,10 @@ fn add_clock_jump(rng: &mut ScenarioRng, history: &mut History) {
     history.topics[0].settings.push(new_setting("retention.ms", History::LONG_RETENTION_MS));
     history.set_server_setting("log.retention.check.interval.ms", rng.between(200, 1_000));
     let ahead_ms = 2 * History::LONG_RETENTION_MS as i64;
-    let jump = FaultKind::Clock { of: random_broker(rng, history), ahead_ms };
+    // Mostly the leader's, because only the leader deletes from the tier.
+    let leader = Machine::Broker(history.topics[0].replicas[0] as usize);
+    let of = if rng.one_in(2) { leader } else { random_broker(rng, history) };
+    let jump = FaultKind::Clock { of, ahead_ms };
     add_fault(history, rng.between(500, ACTIVE_MS), rng.between(500, 3_000), jump);
 }
 
