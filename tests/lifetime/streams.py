@@ -1,11 +1,10 @@
 """A streams application without state. librdkafka has no streams protocol, so here it only fetches."""
 
 import random
-import time
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from confluent_kafka import Consumer, Message, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Message, TopicPartition
 
 from clients import CONSUMER, fetched
 from groups import ConsumerGroup
@@ -64,14 +63,20 @@ class StreamsGroup(ConsumerGroup):
             return super().poll(member)
         current = member.member.active, member.member.joins
         if current != member.assigned:
-            # As librdkafka does in its own groups, wait until it knows the partitions before it gets them.
-            known = member.consumer.list_topics(self.topic, timeout=5).topics[self.topic].partitions
-            if any(index not in known for _, index in current[0]):
-                time.sleep(0.1)
-                return []
-            member.consumer.assign([TopicPartition(self.topic, index) for _, index in current[0]])
+            member.consumer.assign(self.positions(member.consumer, current[0]))
             member.assigned = current
         return super().poll(member.consumer)
+
+    def positions(self, consumer: Consumer, tasks: Tasks) -> list[TopicPartition]:
+        """`assign` would ask for them only once, and fetch nothing if the coordinator has moved."""
+        wanted = [TopicPartition(self.topic, index) for _, index in tasks]
+        committed = consumer.committed(wanted, timeout=5) if wanted else []
+        for it in committed:
+            if it.error:
+                raise KafkaException(it.error)
+            if it.offset < 0:
+                it.offset = OFFSET_BEGINNING
+        return committed
 
     def finish(self, member: Consumer | StreamThread, messages: list[Message]) -> list[Fetched]:
         if not isinstance(member, StreamThread):
