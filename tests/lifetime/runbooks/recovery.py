@@ -164,6 +164,8 @@ def accept_loss(step: Execution) -> None:
     for application in world.applications.values():
         if application.state == "running":
             application.work(Load())
+    # Balancing may have moved a replica away from the survivor in the meantime.
+    after = world.layout()
     with world.clients_stopped():
         lost = [f"broker-{it}" for it in step.site.brokers() if it != survivor]
         step.lose(*lost)
@@ -172,7 +174,8 @@ def accept_loss(step: Execution) -> None:
         is_kept = step.options.get("down") != f"broker-{survivor}"
         for topic in before.keys() & {*TOPICS}:
             for index, partition in before[topic].items():
-                step.notes.roll_back_records(topic, since if is_kept and survivor in partition.isrs else 0, index)
+                has_copy = survivor in partition.isrs and survivor in after[topic][index].replicas
+                step.notes.roll_back_records(topic, since if is_kept and has_copy else 0, index)
         step.notes.roll_back_groups(0)
         step.notes.owed.clear()
         world.lose_history(is_atomic=False)
