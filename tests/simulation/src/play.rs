@@ -253,7 +253,6 @@ impl ScenarioRun {
             }
             availability.check(&self.faults, &self.cluster, &mut self.evidence.borrow_mut());
             judge::check_mirror(&self.history, &self.cluster, &mut self.evidence.borrow_mut());
-            self.observe_tiers();
             self.start_operator_if_due();
             let calm_since = self.evidence.borrow().calm_since;
             if recovery.0 != calm_since {
@@ -282,6 +281,8 @@ impl ScenarioRun {
                 is_over || metadata.may_have_exposed_partition()
             };
             self.cluster.world.run_until(next.saturating_sub(started), done);
+            // The next fault looks for last copies, so it must know which tiers were deleted.
+            self.observe_tiers();
             if let (Some(calm), Some(whole)) = recovery {
                 self.recovery = self.recovery.max(whole.saturating_sub(calm));
             }
