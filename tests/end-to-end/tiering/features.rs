@@ -3,7 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use tests::{BackgroundProcess, Cluster, Mode, eventually, janus, with_cluster, with_cluster_in};
+use tests::{
+    BackgroundProcess, Cluster, Mode, eventually, janus, with_cluster, with_cluster_in,
+    with_cluster_in_any_mode,
+};
 
 use super::{
     TIERED, bucket, local_bytes, read, settings, shorten, status, wait_until_tiered, write,
@@ -194,6 +197,45 @@ fn soak_a_tiered_mirror_follows_a_tiered_source_through_a_failover_and_a_failbac
             old.janus_json("tier restore orders --as given-up");
             let restored = read(old, "given-up");
             assert!(!restored.is_empty() && given_up.starts_with(&restored), "{stray}");
+        });
+    });
+}
+
+#[test]
+fn a_tiered_mirror_keeps_old_keys_once_its_source_is_compacted() {
+    with_cluster_in_any_mode(&settings(&[]), |old| {
+        old.create_topic("orders", 1, &["retention.ms=3600000", "retention.bytes=1000000000"]);
+        let append = |line: &str| old.kcat("-P -t orders -K :").input(line).run_successfully();
+        append("first:committed once\n");
+        with_cluster_in(old.mode, &settings(&["--tiered"]), |new| {
+            let _copier = start_copier(old, new, "standby --tiered");
+            wait_until_equal(old, new);
+            let wait_for_settings = |wanted: [&str; 3]| {
+                eventually("the mirror has the settings", || {
+                    let all = new.janus("config get topic orders --all").run_successfully();
+                    let words = Vec::from_iter(all.split_whitespace());
+                    let names = ["cleanup.policy", "retention.ms", "retention.bytes"];
+                    let has = |(name, value)| words.windows(2).any(|it| it == [name, value]);
+                    names.into_iter().zip(wanted).all(has).then_some(())
+                });
+            };
+            wait_for_settings(["delete", "3600000", "1000000000"]);
+
+            old.janus_json("config set topic orders cleanup.policy=compact");
+            wait_for_settings(["delete", "-1", "-1"]);
+            eventually("the status has the remedy", || {
+                let status = new.janus("mirror status standby").run();
+                (status.stdout + &status.stderr).contains("Delete it there").then_some(())
+            });
+            append("second:committed later\n");
+            wait_until_equal(old, new);
+            let promote = new.janus("mirror promote standby --yes --timeout 2 --source");
+            let error = promote.argument(source_file(old)).run().expect_failure(1);
+            assert!(error.contains("cleanup.policy"), "{error}");
+
+            new.janus_json("topics delete orders --yes");
+            wait_until_equal(old, new);
+            wait_for_settings(["compact", "3600000", "1000000000"]);
         });
     });
 }

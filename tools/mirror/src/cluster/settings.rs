@@ -19,6 +19,7 @@ const TOPIC_RESOURCE: i8 = 2;
 const TOPICS_PER_REQUEST: usize = 100;
 const CLEANUP_POLICY: &str = "cleanup.policy";
 const DELETE_RETENTION: &str = "delete.retention.ms";
+const RETENTION: [&str; 2] = ["retention.bytes", "retention.ms"];
 const TIMESTAMP_LIMITS: [&str; 2] =
     ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
 /// Before Kafka 3.6, this one setting is both [`TIMESTAMP_LIMITS`].
@@ -38,8 +39,8 @@ const COPIED: [&str; 17] = [
     "message.timestamp.type",
     "min.cleanable.dirty.ratio",
     "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
+    RETENTION[0],
+    RETENTION[1],
     "segment.bytes",
     "segment.jitter.ms",
     "segment.ms",
@@ -73,14 +74,13 @@ impl TopicSettings {
 
     /// For a compacted topic, how long its cleaner keeps a tombstone.
     pub(crate) fn tombstone_lifetime_ms(&self) -> Option<i64> {
-        let policies = self.values.get(CLEANUP_POLICY)?.split(',');
         let lifetime_ms = self.values.get(DELETE_RETENTION).and_then(|it| it.trim().parse().ok());
-        policies.map(str::trim).any(|it| it == "compact").then(|| lifetime_ms.unwrap_or(0))
+        compacts(&self.values).then(|| lifetime_ms.unwrap_or(0))
     }
 
     pub(crate) fn for_new_topic(&self, is_tiered: bool) -> BTreeMap<String, String> {
         let mut values = self.values.clone();
-        if is_tiered && self.tombstone_lifetime_ms().is_none() {
+        if is_tiered && !compacts(&values) {
             values.insert(metadata::REMOTE_STORAGE_ENABLE.into(), "true".into());
         }
         values
@@ -95,6 +95,10 @@ impl TopicSettings {
         changes.retain(|name, value| !own.values.get(name).is_some_and(|it| is_same(value, it)));
         changes
     }
+}
+
+fn compacts(values: &BTreeMap<String, String>) -> bool {
+    values.get(CLEANUP_POLICY).is_some_and(|it| it.split(',').any(|it| it.trim() == "compact"))
 }
 
 impl Cluster {
@@ -134,6 +138,30 @@ impl Cluster {
             }));
         }
         Ok(all)
+    }
+
+    /// A tiered topic rejects compaction. It then gets unlimited retention, so that it keeps the old keys
+    /// of its source after a failover.
+    pub(crate) async fn copy_topic_settings(
+        &self,
+        topic: &str,
+        changes: &BTreeMap<String, String>,
+    ) -> Result<()> {
+        let set = async |values| {
+            let action = format!("change the settings of topic {topic}");
+            let changed = self.set_topic_settings(topic, values, false).await?;
+            Ok(changed.map_err(|it| MirrorError::of_failure(self.side, action, &it)))
+        };
+        let unlimited = RETENTION.map(|name| (name.to_owned(), "-1".to_owned())).into();
+        match set(changes).await? {
+            Err(MirrorError::Rejected(why)) if compacts(changes) => {
+                set(&unlimited).await??;
+                Err(MirrorError::Rejected(format!(
+                    "{why}; it keeps all records instead. Delete it there, so that it is copied again"
+                )))
+            }
+            changed => changed,
+        }
     }
 
     pub(crate) async fn set_topic_settings(

@@ -36,7 +36,7 @@ pub(super) struct State {
     pub(super) settings_copied: Option<Instant>,
     /// The selected source topics that this mirror has promoted.
     pub(super) finished: BTreeSet<Arc<str>>,
-    /// The selected source topics that cannot get a mirror, or all its partitions.
+    /// The selected source topics that cannot get a mirror, all its partitions or its settings.
     pub(super) rejected: BTreeMap<Arc<str>, String>,
     /// The progress of the partitions that are not in the pipeline, by their names in the target.
     pub(super) idle: BTreeMap<TopicPartition, Progress>,

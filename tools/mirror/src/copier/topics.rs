@@ -99,8 +99,10 @@ pub(super) async fn synchronize(copier: &Copier) -> Result<()> {
     let mut rejected = BTreeMap::from_iter(rejections.map(|(topic, why)| (topic.clone(), why)));
     copier.state().finished = plan.finished.into_iter().cloned().collect();
     // One topic's failure must not keep the others from being handled.
-    let mut outcomes =
-        vec![create(copier, &plan.missing, &mut rejected).await, copy_settings(copier).await];
+    let mut outcomes = vec![
+        create(copier, &plan.missing, &mut rejected).await,
+        copy_settings(copier, &mut rejected).await,
+    ];
     for (mirror, count) in plan.too_small {
         let added = add_partitions(copier, mirror, count).await;
         if let Some(error) = added.as_ref().err().filter(|it| !it.is_retriable()) {
@@ -188,7 +190,7 @@ async fn add_partitions(copier: &Copier, mirror: &Mirror, count: i32) -> Result<
 }
 
 /// A stopped topic keeps its settings, because the source's could compact its own records.
-async fn copy_settings(copier: &Copier) -> Result<()> {
+async fn copy_settings(copier: &Copier, rejected: &mut BTreeMap<Arc<str>, String>) -> Result<()> {
     let (mirrors, is_due) = {
         let state = copier.state();
         let is_due = state
@@ -196,7 +198,10 @@ async fn copy_settings(copier: &Copier) -> Result<()> {
             .is_none_or(|it| it.elapsed() >= ROUNDS_PER_SETTINGS * state.round_interval());
         let mut following = state.mirrors.to_vec();
         following.retain(|it| it.state == MirrorState::Following);
-        following.retain(|it| is_due || !state.settings.contains_key(&it.source.topic));
+        following.retain(|it| {
+            let topic = &it.source.topic;
+            is_due || !state.settings.contains_key(topic) || state.rejected.contains_key(topic)
+        });
         (following, is_due)
     };
     let compared = compare_settings(copier, &mirrors).await?;
@@ -205,7 +210,11 @@ async fn copy_settings(copier: &Copier) -> Result<()> {
     }
     let mut outcomes = Vec::new();
     for (mirror, changes) in mirrors.iter().zip(compared) {
-        outcomes.push(async { apply_settings(copier, mirror, &changes?).await }.await);
+        let applied = async { apply_settings(copier, mirror, &changes?).await }.await;
+        if let Err(MirrorError::Rejected(why)) = &applied {
+            rejected.insert(mirror.source.topic.clone(), why.clone());
+        }
+        outcomes.push(applied);
     }
     outcomes.into_iter().collect()
 }
@@ -246,14 +255,7 @@ async fn apply_settings(
     }
     // The topic may have been promoted in the meantime.
     if refresh_mirrors(copier).await?.contains(mirror) {
-        let changed = copier.target.set_topic_settings(&mirror.topic, changes, false).await?;
-        changed.map_err(|it| {
-            MirrorError::of_failure(
-                Side::Target,
-                format_args!("change the settings of topic {}", mirror.topic),
-                &it,
-            )
-        })?;
+        copier.target.copy_topic_settings(&mirror.topic, changes).await?;
         tracing::info!("topic {}: copied the settings {changes:?}", mirror.topic);
     }
     Ok(())
