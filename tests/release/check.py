@@ -80,7 +80,7 @@ class Run:
         return Result(NOT_RUN)
 
     def store(self, check: Check, result: Result) -> None:
-        pending = self.directory / "pending"
+        pending = self.directory / f"{check.name}.pending"
         pending.write_text(json.dumps(asdict(result)))
         pending.replace(self.directory / f"{check.name}.json")
 
@@ -111,6 +111,16 @@ class Run:
         note = failure and f"{failure}; see {log.relative_to(self.directory)}"
         return Result(FAILED if failure else PASSED, self.commit, round(time.monotonic() - began), note)
 
+    def update(self, check: Check, *, again: bool) -> None:
+        with (self.directory / f"{check.name}.lock").open("w") as lock:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                sys.exit(f"another run is at {check.name}; wait for it to end, or name other checks with --only")
+            latest = self.latest(check)
+            if again or latest.commit != self.commit or latest.status not in (PASSED, FAILED):
+                self.store(check, self.execute(check))
+
 
 def report(results: dict[str, Result], commit: str) -> int:
     rows = [("Check", "Result", "Commit", "Minutes", "Note")]
@@ -139,18 +149,11 @@ def main() -> int:
     if not (commit := current_commit()):
         sys.exit("a result belongs to a commit, so commit or remove the changes that `git status` lists")
     options.results.mkdir(parents=True, exist_ok=True)
-    with (options.results / "lock").open("w") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            sys.exit(f"another run uses {options.results}; wait for it to end")
-        run = Run(options.results.resolve(), commit)
-        for check in checks:
-            latest = run.latest(check)
-            is_due = latest.commit != commit or latest.status not in (PASSED, FAILED)
-            if is_due if options.only is None else check.name in options.only:
-                run.store(check, run.execute(check))
-        return report({it.name: run.latest(it) for it in checks}, commit)
+    run = Run(options.results.resolve(), commit)
+    for check in checks:
+        if options.only is None or check.name in options.only:
+            run.update(check, again=options.only is not None)
+    return report({it.name: run.latest(it) for it in checks}, commit)
 
 
 if __name__ == "__main__":

@@ -69,13 +69,14 @@ class Checks(unittest.TestCase):
         os.mkfifo(self.home / "started")
         with self.start(["good", "slow"]) as process:
             (self.home / "started").read_text()
-            self.check(["good", "slow"], 1, "another run uses")
+            self.check(["good", "slow"], 1, "another run is at slow")
+            self.check(["good", "slow"], 3, "good +passed.*\nslow +not run", "--only", "good")
             process.send_signal(signal.SIGTERM)
             process.communicate(timeout=30)
         (self.home / "started").unlink()
         self.check(["good", "slow"], 3, "slow +not run", "--only")
         self.check(["good", "slow"], 0, "2 of 2")
-        self.assertEqual(self.ran(), ["good", "slow"])
+        self.assertEqual(self.ran(), ["good", "good", "slow"])
 
     def test_a_check_that_cannot_run_does_not_pass(self):
         (self.home / "bin").mkdir()
