@@ -259,7 +259,7 @@ class Adoption:
             plan = f"adopt plan --config {self.root}/kafka-1/server.properties --set"
             self.expect_blocker(f"{plan} authorizer.class.name=", "ACLs")
             self.expect_blocker(f"{plan} zookeeper.connect=localhost:2181/mistyped", "no cluster there")
-            self.expect_blocker(f"{plan} sasl.enabled.mechanisms=GSSAPI", "GSSAPI")
+            self.expect_blocker(f"{plan} sasl.enabled.mechanisms=SCRAM-SHA-512,DIGEST-MD5", "DIGEST-MD5")
             self.expect_blocker(self.prepare(1), "Apache Kafka is running")
             compare("on Kafka")
         self.expect_blocker(self.prepare(1).replace(CONTROLLERS, "101@localhost:9092"), "uses the port")
