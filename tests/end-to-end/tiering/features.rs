@@ -99,7 +99,7 @@ fn soak_a_stray_replaces_the_log_only_if_it_continues_the_tier() {
         cluster.janus_json("start broker 3");
         append("committed instead\n");
         cluster.janus_json("start broker 2");
-        // The restore then displaces a record on broker 2, which is its next stray.
+        // Broker 2 must fetch "committed instead" first. The restore turns that record into a second stray.
         cluster.wait_until_in_sync();
 
         cluster.janus_json(&format!("strays restore {} --replace --yes", newest_stray()));

@@ -140,8 +140,8 @@ impl Cluster {
         Ok(all)
     }
 
-    /// A tiered topic rejects compaction. It then gets unlimited retention, so that it keeps the old keys
-    /// of its source after a failover.
+    /// Applies the source's changed settings. If the topic rejects compaction, as a tiered one does, it gets
+    /// unlimited retention instead. Otherwise a failover would delete old keys that the source has kept.
     pub(crate) async fn copy_topic_settings(
         &self,
         topic: &str,
