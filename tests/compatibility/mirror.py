@@ -44,12 +44,12 @@ def settings(side: Side, topic: str) -> Properties:
     return {name: it.value for name, it in described.result().items()}
 
 
-def copied_settings(side: Side, topic: str) -> Properties:
-    """Those that the manual lists."""
+def has_copied_settings(source: Side, target: Side, topic: str) -> bool:
+    """The target must have all that the manual lists. Kafka 3.9 lacks one of them."""
     manual = (REPOSITORY / "docs/operations/mirroring.md").read_text()
     items = re.findall(r"^- .*", manual.partition("## Topic settings")[2].partition("\n## ")[0], re.MULTILINE)
-    values = settings(side, topic)
-    return {name: values[name] for name in re.findall(r"`(.*?)`", "".join(items))}
+    wanted, found = settings(source, topic), settings(target, topic)
+    return all(found[name] == wanted.get(name, found[name]) for name in re.findall(r"`(.*?)`", "".join(items)))
 
 
 class Migration:
@@ -88,16 +88,13 @@ class Migration:
         self.wait_for("no lag", lambda: all(it["lag_records"] == 0 for it in target.status().values()))
         print(f"  {logs.compare(source, target, topics)} batches are equal")
         for topic in topics:
-            self.wait_for(
-                f"the settings of {topic}",
-                lambda it=topic: copied_settings(target, it) == copied_settings(source, it),
-            )
+            self.wait_for(f"the settings of {topic}", lambda it=topic: has_copied_settings(source, target, it))
 
     def copy_existing_logs(self) -> None:
         self.compare()
         logs.check_coverage(self.target)
         assert self.metric("janus_mirror_topic_state", 'state="following"') == len(self.selected())
-        assert copied_settings(self.target, PLAIN)["retention.ms"] == str(3 * logs.MONTH_MS)
+        assert settings(self.target, PLAIN)["retention.ms"] == str(3 * logs.MONTH_MS)
 
     def reject_writes(self) -> None:
         errors = []
