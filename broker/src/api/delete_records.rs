@@ -23,6 +23,9 @@ use crate::replica::{Partition, ReaderSignal, ReplicaError, WakeOn};
 const NO_LOW_WATERMARK: i64 = -1;
 /// How often a waiting request checks for fenced brokers, whose replicas it does not wait for.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the controller may take even if the request's timeout is shorter. Kafka waits only for
+/// followers, so its clients expect a single replica to succeed with a timeout of zero.
+const COMMIT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 pub(super) async fn delete_records(
     context: RequestContext,
@@ -103,7 +106,7 @@ async fn record_in_metadata(
     if commands.is_empty() {
         return;
     }
-    let left = deadline.saturating_duration_since(Instant::now());
+    let left = deadline.saturating_duration_since(Instant::now()).max(COMMIT_TIMEOUT_MIN);
     let controller = &context.broker.membership.controller;
     let outcomes = controller.submit(&commands, &Requester::broker(), left).await;
     for (at, index) in indexes.into_iter().enumerate() {

@@ -10,7 +10,7 @@ use kafka::messages::{DeleteRecordsRequest, ListOffsetsRequest, ProduceRequest};
 use kafka::{Chunks, ErrorCode};
 use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease};
 use records::{BatchBuilder, Codec, HEADER_BYTES, compress, crc32c};
-use tests::{Cluster, Mode, eventually, janus, with_cluster_in};
+use tests::{Cluster, Mode, eventually, janus, with_cluster, with_cluster_in};
 use util::clock::now_ms;
 
 use crate::support::wire::call;
@@ -78,6 +78,15 @@ impl TopicConnection {
                 (topic.list_offset(-1) == 0).then_some(topic)
             })
         })
+    }
+
+    /// Returns the error code and the low watermark.
+    fn delete_records(&mut self, offset: i64, timeout_ms: i32) -> (i16, i64) {
+        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
+        let topics = vec![DeleteRecordsTopic { name: self.name.into(), partitions }];
+        let response = call(&mut self.leader, &DeleteRecordsRequest { topics, timeout_ms }, 2);
+        let result = &response.topics[0].partitions[0];
+        (result.error_code, result.low_watermark)
     }
 
     fn produce(&mut self, batch: Vec<u8>, version: i16) -> ProduceErrors {
@@ -197,10 +206,21 @@ fn check_offsets_by_timestamp(cluster: &Cluster) {
         ErrorCode::None
     );
     let by_timestamp = topic.list_offset(4000);
-    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 2 }];
-    let topics = vec![DeleteRecordsTopic { name: topic.name.into(), partitions }];
-    call(&mut topic.leader, &DeleteRecordsRequest { topics, timeout_ms: 30_000 }, 2);
+    topic.delete_records(2, 30_000);
     assert_eq!((by_timestamp, topic.list_offset(-3)), (1, 2));
+}
+
+fn check_deletion_with_a_timeout_of_zero(bootstrap: &str) {
+    let config = "retention.ms=-1 --replication-factor 1";
+    let mut topic = TopicConnection::create(bootstrap, "single", config);
+    let batch = batch_with_timestamps(Codec::None, &[now_ms(); 3]);
+    assert_eq!(topic.produce(batch, 11).0, ErrorCode::None);
+    assert_eq!(topic.delete_records(2, 0), (ErrorCode::None.code(), 2));
+}
+
+#[test]
+fn a_deletion_that_waits_for_no_follower_needs_no_timeout() {
+    with_cluster(&[], |cluster| check_deletion_with_a_timeout_of_zero(&cluster.bootstrap));
 }
 
 pub(crate) fn invalid_batches_are_rejected(cluster: &Cluster) {
@@ -270,4 +290,5 @@ fn soak_apache_kafka_rejects_the_same_batches() {
     kafka.start_all().unwrap();
     runtime.block_on(kafka.wait_until_serving()).unwrap();
     check_batch_validation_errors(&kafka.bootstrap());
+    check_deletion_with_a_timeout_of_zero(&kafka.bootstrap());
 }
