@@ -86,7 +86,7 @@ class Run:
 
     def make(self, check: Check, log: Path) -> str:
         """Returns why it has failed, or nothing."""
-        places = [f"{it}={self.state / it.lower()}" for it in ("SOAK", "LIFETIME", "RESULTS")]
+        places = [f"{it}={self.state / check.name / it.lower()}" for it in ("SOAK", "LIFETIME", "RESULTS")]
         environment = {key: value for key, value in os.environ.items() if key not in MAKE_VARIABLES}
         with log.open("w") as output:
             streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
@@ -108,6 +108,9 @@ class Run:
         failure = self.make(check, log)
         if current_commit() != self.commit:
             sys.exit(f"the checkout has changed during {check.name}, so that has no result; run this again")
+        if not failure:
+            # The clusters of a single check can leave gigabytes.
+            subprocess.run(["rm", "-rf", "--one-file-system", self.state / check.name], check=True)
         note = failure and f"{failure}; see {log.relative_to(self.directory)}"
         return Result(FAILED if failure else PASSED, self.commit, round(time.monotonic() - began), note)
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 MAKEFILE = """
 good:
-\techo $@ >>../ran
+\tmkdir -p $(RESULTS); echo $@ >>../ran
 bad:
-\techo $@ >>../ran; false
+\tmkdir -p $(RESULTS); echo $@ >>../ran; false
 slow:
 \tif [ -p ../started ]; then echo >../started; sleep 60; fi; echo $@ >>../ran
 hanging:
@@ -61,6 +61,7 @@ class Checks(unittest.TestCase):
         for _ in range(2):
             self.check(["bad", "good"], 1, rf"bad +FAILED +{first}.*bad.log\ngood +passed")
         self.assertEqual(self.ran(), ["bad", "good"])
+        self.assertEqual({it.name for it in (self.home / "results" / first).iterdir()}, {"bad", "bad.log", "good.log"})
         second = self.commit()
         self.check(["good", "slow"], 3, rf"good +passed +{first}.*\nslow +passed +{second}", "--only", "slow")
         self.check(["good", "slow"], 0, f"2 of 2 checks have passed on {second}")
