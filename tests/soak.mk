@@ -44,8 +44,8 @@ soak-tests: build-test-programs build-tests tools-test ## Run the slow tests; FI
 	$(call if-selected,test(lab::libraries::),$(MAKE) --no-print-directory tools-applications)
 	$(call if-selected,test(rolling_upgrade::),tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR))
 	$(call if-selected,test(soak_servers_of_level_1),tests/setup/release $(LEVEL_1) $(JANUS_LEVEL_1_BIN_DIR))
-	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'
-	$(NEXTEST_SOAK) --no-tests pass --run-ignored only -E 'test(soak_) & $(SELECTED)'
+	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'; status=$$?; \
+	    $(NEXTEST_SOAK) --no-tests pass --run-ignored only -E 'test(soak_) & $(SELECTED)' && exit $$status
 
 # FLAGS=--help lists the scenarios.
 mirror-scenarios: build-test-programs tools-clients ## Fail over, fail back and promote between two Janus clusters
