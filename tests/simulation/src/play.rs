@@ -281,7 +281,7 @@ impl ScenarioRun {
                 is_over || metadata.may_have_exposed_partition()
             };
             self.cluster.world.run_until(next.saturating_sub(started), done);
-            // Before a fault counts the copies of a record, the checker must know whether a client deleted its tier.
+            // The fault injector counts a record's copies, so the checker must know whether a client deleted its tier.
             self.observe_tiers();
             if let (Some(calm), Some(whole)) = recovery {
                 self.recovery = self.recovery.max(whole.saturating_sub(calm));
