@@ -23,8 +23,8 @@ use crate::replica::{Partition, ReaderSignal, ReplicaError, WakeOn};
 const NO_LOW_WATERMARK: i64 = -1;
 /// How often a waiting request checks for fenced brokers, whose replicas it does not wait for.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the metadata commit may take even if the request's timeout is shorter. Kafka waits only for
-/// followers, so its clients expect a single replica to succeed with a timeout of zero.
+/// How long the metadata commit may take even if the request's timeout is shorter. Kafka waits only
+/// for followers, so its clients expect a single replica to succeed with a timeout of zero.
 const COMMIT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 pub(super) async fn delete_records(
