@@ -20,8 +20,7 @@ soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-simulation
-	$(SIMULATION) --mode zookeeper sweep --from 100000 --count 20
-	status=0; for mode in $(SIMULATED); do \
+	$(SIMULATION) --mode zookeeper sweep --from 100000 --count 20; status=$$?; for mode in $(SIMULATED); do \
 	    $(SIMULATION) --mode $$mode seeds --from 100000 --count $(SEEDS) --require-coverage --resume $(SOAK)/$$mode \
 	        --keep $(SOAK)/$$mode-histories || status=1; \
 	done; exit $$status

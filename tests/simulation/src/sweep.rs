@@ -46,6 +46,7 @@ impl Sweep {
 
 /// Broker 1 has led and followed a compacted and a transactional partition. Their files are damaged
 /// while it is down. It returns, and the other two brokers hand both partitions over to it.
+/// No record supersedes the tombstone of key 9, so the cleaner always has one to remove.
 fn history_text(kind: FileKind, damage: FileDamage, seed: u64) -> String {
     let is_clean = seed.is_multiple_of(2) || kind.to_string() == ".kafka_cleanshutdown";
     let stop = if is_clean { "terminate" } else { "kill" };
@@ -68,6 +69,7 @@ client idempotent
 client idempotent
   transact p version 2 to x/0 count 40 hold 100 timeout 4000
 client once
+  erase a/0 key 9
   wait until 1500
   trim x/0 keep 20
   wait until 5500
