@@ -44,7 +44,9 @@ class Librdkafka(Suite):
 
     def outcomes(self, output: str) -> Outcomes:
         rows = re.findall(r"^\|\S* (\d{4}_\w+) +\| +(PASS|FAIL|SKIP)\w+ \|(.*)", output, re.MULTILINE)
-        return {name: outcome for name, outcome, note in rows if outcome != "SKIP" or is_own_skip(note)}
+        # After a failure, the runner may abort before its summary.
+        failed = dict.fromkeys(re.findall(r'### Test "(\d{4}_\w+)[^"]*" failed', output), "FAIL")
+        return failed | {name: outcome for name, outcome, note in rows if outcome != "SKIP" or is_own_skip(note)}
 
     @contextmanager
     def environment(self, system: str, root: Path) -> Iterator[Properties]:
