@@ -18,7 +18,7 @@ soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
 	    adoption-kraft tiered mirror mirror-scenarios deployment-scenarios lab-scenarios store-scenarios dashboards \
 	    kubernetes
 
-# Resumes where the last run stopped, and keeps the histories that fail.
+# Resumes at the first seed that has not passed, and keeps the histories that fail.
 soak-seeds: build-simulation
 	$(SIMULATION) --mode zookeeper sweep --from 100000 --count 20; status=$$?; for mode in $(SIMULATED); do \
 	    $(SIMULATION) --mode $$mode seeds --from 100000 --count $(SEEDS) --require-coverage --resume $(SOAK)/$$mode \

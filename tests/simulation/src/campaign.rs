@@ -1,5 +1,6 @@
 //! Runs many simulation scenarios (called histories) in parallel.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -60,7 +61,7 @@ pub struct SeedRangeArgs {
     /// Count how often each fault and recovery code path occurs, and fail if one never does.
     #[arg(long)]
     require_coverage: bool,
-    /// Resume from the seed stored in this file, and record progress in it.
+    /// Resume from the seed stored in this file, and store the first seed that has not passed in it.
     #[arg(long)]
     resume: Option<PathBuf>,
     /// Directory in which failing scenarios are saved.
@@ -225,15 +226,14 @@ impl Campaign {
     /// Runs the scenarios generated from a range of seeds, and saves those that fail. Returns
     /// whether all of them ran and passed.
     pub fn run_seeds(&self, options: &SeedRangeArgs) -> Result<bool, String> {
-        let resume = options.resume.as_deref();
-        let text = resume.and_then(|file| std::fs::read_to_string(file).ok());
-        let from = text.and_then(|it| it.trim().parse().ok()).unwrap_or(options.from);
+        let progress = SeedProgress::load(options.resume.as_deref(), options.from);
+        let (from, progress) = (progress.next, Mutex::new(progress));
         let seeds = from..from.saturating_add(options.count);
         let (done, failed) = (AtomicU64::new(0), Mutex::new(Vec::new()));
         let coverage = Mutex::new(CoverageCounts::default());
         let is_in_time = self.run_in_parallel(seeds.clone(), |worker, seed| {
             if self.skips_seed(seed) {
-                return Ok(true);
+                return locks::strict::lock(&progress).complete(seed).map(|()| true);
             }
             let mut played = self.run_seed(worker, seed)?;
             if options.twice && played.passed {
@@ -242,7 +242,9 @@ impl Campaign {
             done.fetch_add(1, Relaxed);
             locks::strict::lock(&coverage).add_run_output(&played.text);
             let mut failed = locks::strict::lock(&failed);
-            if !played.passed {
+            if played.passed {
+                locks::strict::lock(&progress).complete(seed)?;
+            } else {
                 print!("{}", played.text);
                 let file = options.keep.join(format!("{}-{seed}.txt", played.failure_kind()));
                 let comment = vec![played.summary_line()];
@@ -253,7 +255,6 @@ impl Campaign {
                 println!("  saved: {}", file.display());
                 failed.push((played.failure_kind().to_owned(), seed));
             }
-            resume.map_or(Ok(()), |file| write_creating_dirs(file, &format!("{}\n", seed + 1)))?;
             Ok(played.passed || failed.len() < self.max_failures)
         })?;
         let (done, mut failed) = (done.into_inner(), failed.into_inner().expect(NO_PANIC));
@@ -279,6 +280,31 @@ impl Campaign {
         let is_covered =
             coverage.into_inner().expect(NO_PANIC).print_and_check(options.require_coverage);
         Ok(is_in_time && failed.is_empty() && is_covered)
+    }
+}
+
+/// Where a later campaign resumes: at the first seed that has failed, or was interrupted.
+struct SeedProgress<'a> {
+    file: Option<&'a Path>,
+    next: u64,
+    /// The completed seeds above `next`.
+    ahead: BTreeSet<u64>,
+}
+
+impl<'a> SeedProgress<'a> {
+    fn load(file: Option<&'a Path>, first: u64) -> Self {
+        let text = file.and_then(|it| std::fs::read_to_string(it).ok());
+        let next = text.and_then(|it| it.trim().parse().ok()).unwrap_or(first);
+        Self { file, next, ahead: BTreeSet::new() }
+    }
+
+    fn complete(&mut self, seed: u64) -> Result<(), String> {
+        let Some(file) = self.file else { return Ok(()) };
+        self.ahead.insert(seed);
+        while self.ahead.remove(&self.next) {
+            self.next += 1;
+        }
+        write_creating_dirs(file, &format!("{}\n", self.next))
     }
 }
 

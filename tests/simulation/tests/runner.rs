@@ -118,6 +118,15 @@ fn an_empty_or_inconclusive_run_does_not_pass() {
 }
 
 #[test]
+fn a_resumed_campaign_starts_at_the_first_seed_that_has_not_passed() {
+    let run = Fixture::new();
+    let seeds = "seeds --from 7 --count 1 --keep . --resume progress";
+    run.run_and_assert_output(&format!("{seeds} --time-limit 0"), 1, &["seeds 7 to 7: 1 of 1"]);
+    run.run_and_assert_output(seeds, 0, &["seeds 7 to 7: 0 of 1"]);
+    run.run_and_assert_output(&format!("{seeds} --time-limit 0"), 1, &["seeds 8 to 8"]);
+}
+
+#[test]
 fn shrinking_stops_at_its_budget_and_can_continue() {
     let run = Fixture::new();
     let file = run.write_scenario("crash", "client once\n  wait until 1\n  plant abort");
