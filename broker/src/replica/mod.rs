@@ -87,5 +87,5 @@ pub use stalls::StallMonitor;
 pub use states::StateReporter;
 pub use storage_conditions::list_storage_conditions;
 pub use throttles::Throttles;
-pub(crate) use topic_config::dynamic_settings;
+pub(crate) use topic_config::{dynamic_settings, uploading_topics};
 pub use waiting::{ProduceCompletion, ReaderSignal};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use config::{CompressionType, DynamicSettings, Settings, TieringSettings, TopicSettings, setting};
 use metadata::control::enables_tiering;
-use metadata::{BrokerId, ClusterImage, ConfigResource, MirrorState};
+use metadata::{BrokerId, ClusterImage, ConfigResource, MirrorState, Topic};
 use partition_log::LogConfig;
 use records::Codec;
 
@@ -29,6 +29,21 @@ pub(crate) fn dynamic_settings(
     let defaults = values(ConfigResource::BrokerDefault);
     let own = values(ConfigResource::Broker(me));
     settings.with_dynamic(&defaults, &own)
+}
+
+/// The topics whose leaders are to upload their records to the bucket.
+pub(crate) fn uploading_topics<'a>(
+    settings: &Settings,
+    image: &'a ClusterImage,
+    me: BrokerId,
+) -> impl Iterator<Item = &'a Arc<Topic>> {
+    let settings = dynamic_settings(settings, image, me);
+    image.configs.iter().filter_map(move |(resource, values)| match resource {
+        ConfigResource::Topic(name) if enables_tiering(values) => {
+            image.topics.get(name).filter(|_| resolve(&settings, image, name).tiering.uploads)
+        }
+        _ => None,
+    })
 }
 
 /// A cache of the resolved topic configurations for one image.

@@ -20,12 +20,14 @@ use super::ownership::Ownership;
 use super::services::{Services, TaskError};
 use super::{updating, verifying};
 use crate::clock::now_ms;
-use crate::replica::Partition;
+use crate::replica::{Partition, uploading_topics};
 
 /// The most tiers, and the most bytes, that one request reads from the bucket.
 const TIERS_PER_REQUEST: usize = 64;
 const BYTES_PER_REQUEST: u64 = 256 << 20;
 const READS_AT_ONCE: usize = 16;
+/// The state of a partition that has yet to get its tier.
+const PENDING: &str = "pending";
 
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
@@ -50,7 +52,8 @@ impl TierCommands<'_> {
         Ok(self.services.store()?)
     }
 
-    /// The partitions that this broker leads, and the records of all other tiers. Blocks.
+    /// The partitions that this broker leads, the records of all other tiers, and the other partitions
+    /// that are to get a tier. Blocks.
     pub fn report(&self) -> Report {
         let (services, image) = (self.services, self.services.image());
         let bucket = self.store().ok().map(|store| BucketStatus {
@@ -61,6 +64,21 @@ impl TierCommands<'_> {
         let mut tiers =
             Vec::from_iter(services.replicas.tiered().iter().filter_map(|it| self.led_status(it)));
         let led = BTreeSet::from_iter(tiers.iter().filter_map(|it| it.id));
+        let led_partitions =
+            BTreeSet::from_iter(tiers.iter().map(|it| (it.topic_id, it.partition)));
+        for topic in uploading_topics(&services.settings, &image, services.me) {
+            let is_unreported = |partition: &i32| {
+                image.tier_of(topic.id, *partition).is_none()
+                    && !led_partitions.contains(&(topic.id, *partition))
+            };
+            tiers.extend((0..topic.partitions).filter(is_unreported).map(|partition| TierStatus {
+                topic: Some(topic.name.to_string()),
+                topic_id: topic.id,
+                partition,
+                state: PENDING.into(),
+                ..TierStatus::default()
+            }));
+        }
         tiers.extend(
             image.tiers.values().filter(|it| !led.contains(&it.id)).map(|it| status(&image, it)),
         );
@@ -78,7 +96,7 @@ impl TierCommands<'_> {
         if is_withheld {
             status.state = TierState::Unverified { unclean_epoch: -1 }.name().into();
         } else if status.id.is_none() {
-            status.state = "pending".into();
+            status.state = PENDING.into();
         }
         let mut failed_reads = self.store().into_iter().flat_map(|it| it.failed_reads());
         let failed_read =

@@ -57,7 +57,7 @@ pub struct Report {
     pub broker_id: i32,
     /// `None` if the broker has no `janus.remote.url`.
     pub bucket: Option<BucketStatus>,
-    /// Every tier, so that one whose leader is silent is noticed.
+    /// Every tier and every partition that is to get one, so that a silent leader is noticed.
     pub tiers: Vec<TierStatus>,
 }
 

@@ -139,6 +139,30 @@ fn soak_the_commands_report_a_second_bucket_and_a_tier_without_a_manifest() {
     });
 }
 
+#[test]
+#[ignore = "make soak"]
+fn soak_the_status_lists_a_partition_whose_leader_has_no_bucket() {
+    with_cluster(&settings(&["--tiered"]), |cluster| {
+        cluster.allow_logged_error("bucket_not_owned");
+        cluster.janus_json("topics create t --partitions 3");
+        restart_with(cluster, 3, "janus.remote.url=");
+        cluster.janus_json("topics move t:0 --to 3");
+        cluster.janus_json("topics move t:1,2 --to 1,2");
+        let port = &cluster.janus_json("status")["brokers"][0]["port"];
+        janus(&format!(
+            "config set topic t remote.storage.enable=true --bootstrap 127.0.0.1:{port}"
+        ))
+        .run_successfully();
+        eventually("only the partition on broker 3 has no tier", || {
+            let status = status(cluster, "t");
+            let states = status["tiers"].as_array()?.iter().map(|it| it["state"].as_str());
+            states.eq(["pending", "active", "active"].map(Some)).then_some(())
+        });
+        let error = cluster.janus("tier status t").run().expect_failure(1);
+        assert!(error.contains("broker 3: janus.remote.url is not set"), "{error}");
+    });
+}
+
 fn source_file(source: &Cluster) -> PathBuf {
     let file = source.scratch_dir().join("source.properties");
     fs::write(&file, format!("bootstrap.servers={}", source.bootstrap)).unwrap();

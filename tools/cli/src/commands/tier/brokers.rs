@@ -1,6 +1,6 @@
 //! Sends JanusTier requests to the brokers that serve clients, and merges their reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use admin_client::{Connection, Credentials};
@@ -159,6 +159,10 @@ pub(super) fn unexpected(broker: i32) -> anyhow::Error {
 }
 
 fn merge(mut tiers: Vec<TierStatus>) -> Vec<TierStatus> {
+    // Another broker may not know yet that the leader has created the tier.
+    let partition = |it: &TierStatus| (it.topic_id, it.partition);
+    let led = BTreeSet::from_iter(tiers.iter().filter(|it| it.leader.is_some()).map(partition));
+    tiers.retain(|it| it.id.is_some() || it.leader.is_some() || !led.contains(&partition(it)));
     tiers.sort_by_cached_key(|it| {
         (
             it.topic.is_none(),
