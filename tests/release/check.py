@@ -16,6 +16,7 @@ import tomllib
 from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
+from typing import TextIO
 
 from machine import NEEDS
 
@@ -23,7 +24,7 @@ PASSED, FAILED, CANNOT_RUN, NOT_RUN = "passed", "FAILED", "cannot run", "not run
 # In seconds: how long a check may take to stop its servers.
 GRACE = 30
 # A check must not inherit the selection or the jobs of the make that runs this program.
-MAKE_VARIABLES = ("MAKEFLAGS", "MFLAGS", "MAKELEVEL", "MAKEOVERRIDES", "FLAGS", "FILTER")
+MAKE_VARIABLES = ("MAKEFLAGS", "GNUMAKEFLAGS", "MAKEFILES", "MFLAGS", "MAKELEVEL", "MAKEOVERRIDES", "FLAGS", "FILTER")
 
 
 @dataclass(frozen=True)
@@ -56,7 +57,7 @@ def git(*words: str) -> str:
 
 def current_commit() -> str:
     """Empty if the files differ from it."""
-    return "" if git("status", "--porcelain") else git("rev-parse", "--short=8", "HEAD")
+    return "" if git("status", "--porcelain", "--untracked-files=normal") else git("rev-parse", "--short=8", "HEAD")
 
 
 def end(process: subprocess.Popen[bytes]) -> None:
@@ -75,23 +76,28 @@ class Run:
         self.state.mkdir(exist_ok=True)
 
     def latest(self, check: Check) -> Result:
-        with suppress(FileNotFoundError):
+        try:
             return Result(**json.loads((self.directory / f"{check.name}.json").read_text()))
-        return Result(NOT_RUN)
+        except FileNotFoundError:
+            return Result(NOT_RUN)
+        except (TypeError, ValueError):
+            return Result(NOT_RUN, note=f"{check.name}.json is corrupt")
 
     def store(self, check: Check, result: Result) -> None:
         pending = self.directory / f"{check.name}.pending"
         pending.write_text(json.dumps(asdict(result)))
         pending.replace(self.directory / f"{check.name}.json")
 
-    def make(self, check: Check, log: Path) -> str:
-        """Returns why it has failed, or nothing."""
+    def make(self, check: Check, log: Path, lock: TextIO) -> str:
+        """Returns why it has failed, or nothing. If this program is killed, make keeps `lock` until it ends."""
         places = [f"{it}={self.state / check.name / it.lower()}" for it in ("SOAK", "LIFETIME", "RESULTS")]
         environment = {key: value for key, value in os.environ.items() if key not in MAKE_VARIABLES}
         with log.open("w") as output:
             streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
             command = ["make", *shlex.split(check.make), *places]
-            process = subprocess.Popen(command, env=environment, start_new_session=True, **streams)
+            process = subprocess.Popen(
+                command, env=environment, start_new_session=True, pass_fds=[lock.fileno()], **streams
+            )
         try:
             status = process.wait(60 * check.minutes)
         except subprocess.TimeoutExpired:
@@ -100,12 +106,12 @@ class Run:
             end(process)
         return f"make exited with {status}" if status else ""
 
-    def execute(self, check: Check) -> Result:
+    def execute(self, check: Check, lock: TextIO) -> Result:
         if reasons := [*filter(None, (NEEDS[it]() for it in check.needs))]:
             return Result(CANNOT_RUN, self.commit, note="; ".join(reasons))
         log, began = self.state / f"{check.name}.log", time.monotonic()
         print(f"{time.strftime('%H:%M')} make {check.make} >{log}", file=sys.stderr, flush=True)
-        failure = self.make(check, log)
+        failure = self.make(check, log, lock)
         if current_commit() != self.commit:
             sys.exit(f"the checkout has changed during {check.name}, so that has no result; run this again")
         if not failure:
@@ -120,9 +126,13 @@ class Run:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 sys.exit(f"another run is at {check.name}; wait for it to end, or name other checks with --only")
-            latest = self.latest(check)
-            if again or latest.commit != self.commit or latest.status not in (PASSED, FAILED):
-                self.store(check, self.execute(check))
+            try:
+                latest = self.latest(check)
+                if again or latest.commit != self.commit or latest.status not in (PASSED, FAILED):
+                    self.store(check, self.execute(check, lock))
+            finally:
+                # A daemon that the check has left behind shares the file, so closing it would not unlock it.
+                fcntl.flock(lock, fcntl.LOCK_UN)
 
 
 def report(results: dict[str, Result], commit: str) -> int:

@@ -14,7 +14,7 @@ good:
 bad:
 \tmkdir -p $(RESULTS); echo $@ >>../ran; false
 slow:
-\tif [ -p ../started ]; then echo >../started; sleep 60; fi; echo $@ >>../ran
+\tif [ -p ../started ]; then echo $$PPID >../started; sleep 60; fi; echo $@ >>../ran
 hanging:
 \tsleep 60
 editing:
@@ -79,6 +79,25 @@ class Checks(unittest.TestCase):
         self.check(["good", "slow"], 0, "2 of 2")
         self.assertEqual(self.ran(), ["good", "good", "slow"])
 
+    def test_the_make_of_a_killed_run_keeps_its_check_locked(self):
+        os.mkfifo(self.home / "started")
+        with self.start(["slow"]) as process:
+            make = int((self.home / "started").read_text())
+            self.addCleanup(os.killpg, make, signal.SIGKILL)
+            process.kill()
+        (self.home / "started").unlink()
+        self.check(["slow"], 1, "another run is at slow")
+
+    def test_the_environment_cannot_make_a_check_pass(self):
+        self.check(["bad"], 1, "bad +FAILED", env={**os.environ, "GNUMAKEFLAGS": "--ignore-errors"})
+
+    def test_a_corrupt_result_does_not_count(self):
+        self.check(["good"], 0, "1 of 1")
+        for text in ("", "{}", "[]"):
+            (self.home / "results/good.json").write_text(text)
+            self.check(["good"], 3, "good +not run +good.json is corrupt", "--only")
+        self.check(["good"], 0, "1 of 1")
+
     def test_a_check_that_cannot_run_does_not_pass(self):
         (self.home / "bin").mkdir()
         (self.home / "bin/git").symlink_to(subprocess.check_output(["which", "git"], text=True).strip())
@@ -90,6 +109,7 @@ class Checks(unittest.TestCase):
         self.check(["hanging = { minutes = 0.005 }"], 1, "hanging +FAILED.*did not end")
 
     def test_files_that_differ_from_the_commit_give_no_result(self):
+        self.git("config", "status.showUntrackedFiles", "no")
         self.check(["editing"], 1, "the checkout has changed during editing")
         self.check(["good"], 1, "commit or remove the changes")
         self.assertEqual([*(self.home / "results").glob("*.json")], [])
