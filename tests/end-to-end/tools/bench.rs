@@ -1,5 +1,7 @@
 //! `janus bench` produces machine-readable results and cleans up after itself.
 
+use std::time::Duration;
+
 use serde_json::Value;
 use tests::{Mode, janus};
 
@@ -7,8 +9,9 @@ use tests::{Mode, janus};
 #[ignore = "starts ten clusters"]
 fn soak_the_disk_hang_and_growth_benchmarks_report_results() {
     let scenarios = "catch-up flush after-bulk-load hang growth neighbor wide-fetch";
-    let text =
-        janus(&format!("bench run {scenarios} --quick --peer none -o json")).run_successfully();
+    let text = janus(&format!("bench run {scenarios} --quick --peer none -o json"))
+        .timeout(Duration::from_secs(600))
+        .run_successfully();
     let report: Value = serde_json::from_str(&text).unwrap();
     assert_eq!(report["failures"], serde_json::json!([]));
     let rows = report["rows"].as_array().unwrap();
