@@ -44,9 +44,12 @@ class Librdkafka(Suite):
 
     def outcomes(self, output: str) -> Outcomes:
         rows = re.findall(r"^\|\S* (\d{4}_\w+) +\| +(PASS|FAIL|SKIP)\w+ \|(.*)", output, re.MULTILINE)
-        # After a failure, the runner may abort before its summary.
-        failed = dict.fromkeys(re.findall(r'### Test "(\d{4}_\w+)[^"]*" failed', output), "FAIL")
-        return failed | {name: outcome for name, outcome, note in rows if outcome != "SKIP" or is_own_skip(note)}
+        outcomes = {name: outcome for name, outcome, note in rows if outcome != "SKIP" or is_own_skip(note)}
+        # The message of a failure names the subtest, and the runner may abort before its summary.
+        for name, subtest in re.findall(r'### Test "(\d{4}_\w+)(?: \((\w+))?[^"]*" failed', output):
+            outcomes.pop(name, None)
+            outcomes[f"{name}/{subtest}".rstrip("/")] = "FAIL"
+        return outcomes
 
     @contextmanager
     def environment(self, system: str, root: Path) -> Iterator[Properties]:
