@@ -247,18 +247,22 @@ fn soak_ten_times_the_acknowledgements_leave_the_coordinator_no_more_to_hold_or_
     with_cluster_in_any_mode(&SETTINGS, |cluster| {
         cluster.janus_json("topics create jobs");
         cluster.janus_json("config set group workers share.auto.offset.reset=earliest");
-        let lines = "job\n".repeat(13 * FEW as usize);
+        let lines = "job\n".repeat(15 * FEW as usize);
         cluster.kcat("-P -t jobs -X batch.num.messages=100").input(lines).run_successfully();
         let [few, many] = [FEW, 10 * FEW].map(|count| {
             let mut member = Member::join(cluster);
-            let (mut held, mut most_records) = (None, 0);
-            // The broker is killed when the log is almost at its longest.
+            let (mut held, mut most_records, mut previous, mut last_peak) = (None, 0, 0, i64::MAX);
+            // The broker is killed when the log is almost as long as before its last trim.
             for done in 1.. {
                 held = Some(member.next(held).0);
                 if done % 500 == 0 {
                     let records = member.state_records();
                     most_records = most_records.max(records);
-                    if done >= count && records > most_records - 1_000 {
+                    if records < previous {
+                        last_peak = previous;
+                    }
+                    previous = records;
+                    if done >= count && records > last_peak - 1_000 {
                         break;
                     }
                 }
