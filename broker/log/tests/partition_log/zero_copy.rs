@@ -62,7 +62,18 @@ impl OnDisk {
 
     fn corrupt_on_disk(&self, position: u64) {
         self.file().write_all_at(b"wrong", position).unwrap();
-        page_cache::evict(&self.file()).unwrap();
+        self.evict();
+    }
+
+    /// The kernel keeps a page that it is busy with, so one request is not always enough.
+    fn evict(&self) {
+        let file = self.file();
+        let is_cached = |at| page_cache::is_resident(file.as_fd(), at..at + 1);
+        let is_evicted = |_| {
+            page_cache::evict(&file).unwrap();
+            !(0..file.metadata().unwrap().len()).step_by(4096).any(is_cached)
+        };
+        assert!((0..1000).any(is_evicted), "the file stays in the page cache");
     }
 
     /// Loads the file into the page cache, as another program would.
@@ -165,7 +176,7 @@ fn an_append_to_an_evicted_page_does_not_make_its_corrupt_batch_sendable() {
     // Raise the last batch's `batchLength`, so that it looks like the partial batch with which a Fetch
     // response may end.
     log.file().write_all_at(&[0x20], size - size / BATCHES as u64 + 10).unwrap();
-    page_cache::evict(&log.file()).unwrap();
+    log.evict();
     MONOTONIC_MS.set(1000);
     log.append(1500);
     assert!(log.checked_region(END - 2).is_none());
@@ -192,7 +203,7 @@ fn an_intact_region_that_was_evicted_is_read_again() {
     let log = OnDisk::new(1 << 30, 1500);
     let region = log.checked_region(100).unwrap();
     let expected = contents(&region);
-    page_cache::evict(&log.file()).unwrap();
+    log.evict();
     MONOTONIC_MS.set(1000);
     assert!(!region.is_sendable_from(region.bytes().start));
     assert!(region.read_again().unwrap() == expected);
