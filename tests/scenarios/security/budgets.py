@@ -6,6 +6,7 @@ import resource
 import socket
 import struct
 import time
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -61,12 +62,13 @@ def sessions(broker: Server, idle_mb: int) -> None:
 def largest(api: Api) -> Iterator[Content]:
     """For each array, the most elements with short names, and then with the longest ones."""
     yield Content()
-    for array in api.body.arrays():
+    # An array of a common struct occurs wherever that struct does.
+    for array, uses in Counter(api.body.arrays()).items():
         elements = len(list(array.arrays()))
-        yield Content(b"x", array, (ELEMENTS_MAX - 2000) // elements)
+        yield Content(b"x", array, (ELEMENTS_MAX - 2000) // elements // uses)
         longest = Content(b"x" * 32_000)
         strings = len(api.encode(array, array.kind, longest, 0)) // 32_000
-        yield Content(longest.text, array, (ELEMENTS_MAX - 4000) // (elements + 250 * strings))
+        yield Content(longest.text, array, (ELEMENTS_MAX - 4000) // (elements + 250 * strings) // uses)
 
 
 def largest_requests(broker: Server, api: Api, idle_mb: int) -> None:
