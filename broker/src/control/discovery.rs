@@ -261,8 +261,10 @@ pub(super) async fn find_active(
                 tracing::warn!("{problem}; closing the connection and resolving the address again");
             }
         }
-        if let Ok((client, reply)) = &response.result {
-            options.offers.request_if_reply_asks_for_copy(reply, client, known);
+        if let Ok((client, reply)) = &response.result
+            && let Some(collection) = reply.collection
+        {
+            options.offers.request(collection, client, known);
         }
         let is_active = response.active_epoch().is_some_and(|epoch| epoch >= newest);
         let mut connection = None;

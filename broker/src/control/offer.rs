@@ -7,15 +7,15 @@ use std::sync::Arc;
 use grpc::client::ControllerClient;
 use tokio::sync::watch;
 
-use super::{PositionedImage, epoch};
+use super::PositionedImage;
 
 /// A controller's request for this broker's copy of the cluster metadata, used to recover a lost
 /// metadata store.
 #[derive(Clone)]
 pub struct MetadataCopyRequest {
     /// The id of the controller's attempt to collect the brokers' copies of the cluster metadata
-    /// for a recovery. `None` for controllers of earlier releases, which send no id.
-    pub collection: Option<u64>,
+    /// for a recovery.
+    pub collection: u64,
     pub client: ControllerClient,
     /// The newest cluster metadata that this broker has: from a controller, or from its checkpoint.
     pub known: Arc<PositionedImage>,
@@ -33,7 +33,7 @@ impl MetadataCopyRequests {
 
     pub(super) fn request(
         &self,
-        collection: Option<u64>,
+        collection: u64,
         client: &ControllerClient,
         known: &Arc<PositionedImage>,
     ) {
@@ -42,19 +42,5 @@ impl MetadataCopyRequests {
             client: client.clone(),
             known: known.clone(),
         }));
-    }
-
-    /// Schedules sending this broker's copy of the cluster metadata to a controller, if the
-    /// controller's DescribeQuorum response asks for it.
-    pub(super) fn request_if_reply_asks_for_copy(
-        &self,
-        reply: &grpc::DescribeQuorumReply,
-        client: &ControllerClient,
-        known: &Arc<PositionedImage>,
-    ) {
-        let beyond = reply.collects_beyond.map(|it| (epoch::from_wire(it.epoch), it.offset));
-        if reply.collection.is_some() || beyond.is_some_and(|it| it < known.position()) {
-            self.request(reply.collection, client, known);
-        }
     }
 }

@@ -373,9 +373,9 @@ impl ControllerSession {
                     if caught_up {
                         self.lease.on_caught_up();
                     }
-                    if reply.collection.is_some() {
+                    if let Some(collection) = reply.collection {
                         self.options.offers.request(
-                            reply.collection,
+                            collection,
                             client,
                             &self.images.load_with_position(),
                         );

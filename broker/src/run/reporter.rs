@@ -36,14 +36,12 @@ pub(super) async fn serve_metadata_copy_requests(
     let mut completed = None;
     while requests.changed().await.is_ok() {
         let request = requests.borrow_and_update().clone();
-        let is_new =
-            |it: &MetadataCopyRequest| it.collection.is_none() || it.collection != completed;
-        let Some(request) = request.filter(is_new) else { continue };
+        let Some(request) = request.filter(|it| Some(it.collection) != completed) else { continue };
         let collection = request.collection;
         match send_metadata_copy(&broker, &checkpoint, request).await {
             Ok(()) => {
                 tracing::info!("sent this broker's metadata to a controller for a recovery");
-                completed = collection;
+                completed = Some(collection);
             }
             Err(status) => {
                 tracing::warn!("cannot send metadata for a recovery: {}", status.message())
@@ -58,7 +56,7 @@ async fn send_metadata_copy(
     mut request: MetadataCopyRequest,
 ) -> Result<(), Status> {
     let (report, superseded) = flush_checkpoint_and_build_log_report(broker, checkpoint).await?;
-    if let Some(superseded) = superseded.filter(|_| request.collection.is_some()) {
+    if let Some(superseded) = superseded {
         let copy = image_copy(broker, Origin::Superseded, &superseded);
         request.client.offer_metadata(to_request(broker, copy).await?).await?;
     }

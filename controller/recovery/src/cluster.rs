@@ -16,7 +16,7 @@ use metadata::recovery::RecoveryCommand;
 use metadata::switch::StoreHint;
 use metadata::{Command, ControllerId, codec};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use crate::Error;
 use metadata_copy::ImageCopy;
@@ -128,15 +128,12 @@ impl ControllerConnector {
     }
 
     /// Returns the copies of the metadata that controller `id` has in its stores and in memory.
-    /// Also returns the newest copy that any broker sends to that controller within `collect_ms`.
     pub async fn read_copies(
         &self,
         id: ControllerId,
-        collect_ms: u32,
         summary: bool,
     ) -> Result<Vec<ImageCopy>, Error> {
-        let request =
-            ReadMetadataRequest { cluster_id: self.cluster_id.clone(), collect_ms, summary };
+        let request = ReadMetadataRequest { cluster_id: self.cluster_id.clone(), summary };
         call_with_timeout(id, "send its metadata", async {
             let messages = self.connect(id).await?.read_metadata(request).await?;
             self.receive(id, messages.into_inner(), summary).await
@@ -144,19 +141,16 @@ impl ControllerConnector {
         .await
     }
 
-    /// Returns the copies of the metadata that a controller has collected, or `None` if the
-    /// controller runs an older release that does not support this request.
+    /// Returns the copies of the metadata that a controller has collected.
     pub(crate) async fn collect_copies(
         &self,
         id: ControllerId,
         request: CollectCopiesRequest,
-    ) -> Result<Option<Vec<ImageCopy>>, Error> {
+    ) -> Result<Vec<ImageCopy>, Error> {
         let request = CollectCopiesRequest { cluster_id: self.cluster_id.clone(), ..request };
         call_with_timeout(id, "collect the brokers' metadata", async {
-            match self.connect(id).await?.collect_copies(request).await {
-                Err(status) if status.code() == Code::Unimplemented => Ok(None),
-                response => self.receive(id, response?.into_inner(), false).await.map(Some),
-            }
+            let messages = self.connect(id).await?.collect_copies(request).await?;
+            self.receive(id, messages.into_inner(), false).await
         })
         .await
     }

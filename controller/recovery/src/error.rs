@@ -30,11 +30,6 @@ pub enum Error {
     UnknownCopy { name: String, known: Vec<String> },
     #[error("{name} is an export of cluster {cluster_id}, not of this one")]
     ForeignExport { name: String, cluster_id: String },
-    #[error(
-        "the running controllers are of a release that trusts the ISRs of the recovered copy: upgrade them, \
-         or pass --accept-data-loss"
-    )]
-    OldControllers,
     #[error("the recovery was not confirmed")]
     Declined,
     #[error(

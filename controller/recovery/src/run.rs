@@ -172,12 +172,7 @@ impl<O: Operator> Recovery<'_, O> {
 
     async fn replace_store(&mut self, confirmed: Plan) -> Result<Plan, Error> {
         let (cluster, running) = (self.cluster, self.survey.quorum.running_controllers());
-        let old = &self.survey.old_controllers;
-        let first = running.iter().map(|id| (old.contains(id), *id)).min();
-        let (is_old, first) = first.ok_or(Error::NoController)?;
-        if is_old && !self.options.accept_data_loss {
-            return Err(Error::OldControllers);
-        }
+        let first = *running.first().ok_or(Error::NoController)?;
         let used = self.survey.quorum.highest_generation();
         // Fence the old metadata store, so that it commits nothing even if it comes back online.
         // The metadata that `replan_and_reconfirm` collects below is then final.
@@ -189,7 +184,7 @@ impl<O: Operator> Recovery<'_, O> {
         cluster.abandon_stores(&running, generation).await?;
 
         self.operator.report_progress(&format!("bootstrapping a new quorum on controller {first}"));
-        let image = if is_old { plan.source.image.clone() } else { Arc::new(plan.image.clone()) };
+        let image = Arc::new(plan.image.clone());
         let copy = ImageCopy::new(Origin::Export, -1, plan.source.position, image);
         cluster.bootstrap_quorum(first, generation, &copy).await?;
         for id in running.into_iter().filter(|id| *id != first) {

@@ -20,9 +20,6 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for another broker's metadata after the last response. Brokers that have not
 /// responded by then are treated as unreachable.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a controller of an older release should collect the brokers' metadata, in milliseconds.
-/// Such a controller must be given the duration in the request.
-const COLLECT_MS: u32 = 2000;
 
 #[derive(Debug, Default)]
 pub(crate) struct SurvivingMetadata {
@@ -34,8 +31,6 @@ pub(crate) struct SurvivingMetadata {
     pub(crate) store_rejected: bool,
     /// The controllers whose copies of the metadata have been read.
     read: BTreeSet<ControllerId>,
-    /// Controllers of a release that cannot elect partition leaders by the replicas' log ends.
-    pub(crate) old_controllers: BTreeSet<ControllerId>,
 }
 
 impl SurvivingMetadata {
@@ -51,7 +46,7 @@ impl SurvivingMetadata {
         self.store_rejected |= self.quorum.is_halted();
         let mut unread = self.quorum.running_controllers();
         unread.retain(|id| self.read.insert(*id));
-        let stores = unread.into_iter().map(|id| cluster.read_copies(id, 0, false));
+        let stores = unread.into_iter().map(|id| cluster.read_copies(id, false));
         for copy in try_join_all(stores).await?.into_iter().flatten() {
             self.add(copy);
         }
@@ -111,7 +106,7 @@ impl SurvivingMetadata {
                     received: received.clone(),
                     ..Default::default()
                 };
-                for copy in self.request_copies(cluster, id, request).await? {
+                for copy in cluster.collect_copies(id, request).await? {
                     if copy.origin == Origin::Broker && !received.contains(&copy.node) {
                         received.push(copy.node);
                         deadline = Instant::now() + BROKER_TIMEOUT;
@@ -133,27 +128,11 @@ impl SurvivingMetadata {
         self.quorum = cluster.fetch_quorum_status().await;
         if let Some(active) = self.quorum.active_controller().map(|it| it.answered_by) {
             let request = CollectCopiesRequest { published: true, ..Default::default() };
-            for copy in self.request_copies(cluster, active, request).await? {
+            for copy in cluster.collect_copies(active, request).await? {
                 self.add(copy);
             }
         }
         Ok(())
-    }
-
-    async fn request_copies(
-        &mut self,
-        cluster: &ControllerConnector,
-        id: ControllerId,
-        request: CollectCopiesRequest,
-    ) -> Result<Vec<ImageCopy>, Error> {
-        let collect_ms = if request.published { 0 } else { COLLECT_MS };
-        if let Some(copies) = cluster.collect_copies(id, request).await? {
-            return Ok(copies);
-        }
-        if !self.old_controllers.insert(id) && collect_ms > 0 {
-            return Ok(Vec::new());
-        }
-        cluster.read_copies(id, collect_ms, false).await
     }
 }
 

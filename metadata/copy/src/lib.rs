@@ -68,8 +68,7 @@ pub struct ImageCopy {
     /// The cluster metadata. Empty if the sender was asked to omit it, or is a broker that has
     /// none.
     pub image: Arc<ClusterImage>,
-    /// The state of the sender's partition logs. `None` unless the sender is a broker whose release
-    /// reports them.
+    /// The state of the sender's partition logs. `None` unless the sender is a broker.
     pub logs: Option<Arc<LogReport>>,
 }
 
@@ -202,11 +201,12 @@ impl ImageCopy {
                 return Err(Status::data_loss("the copy does not match its fingerprint"));
             }
             let origin = Origin::ALL.into_iter().find(|it| it.wire_name() == message.origin);
+            let origin =
+                origin.ok_or_else(|| Status::invalid_argument("the copy has no known origin"))?;
             let MetadataPosition { epoch, offset } = message.position.unwrap_or_default();
             let grpc::Epoch { generation, term } = epoch.unwrap_or_default();
             return Ok(Some(Self {
-                // Tools of earlier releases send no origin, so default to an exported file.
-                origin: origin.unwrap_or(Origin::Export),
+                origin,
                 node: message.broker_id,
                 position: Position { epoch: ControllerEpoch { generation, term }, offset },
                 fingerprint: message.fingerprint,

@@ -349,7 +349,6 @@ impl grpc::controller_server::Controller for ControllerService {
             rejected_brokers: self.rejected_brokers.confirmed_rejections(Instant::now()),
             sought_by_brokers: self.broker_lookups.is_recent(),
             collection: self.collection.round_id(),
-            collects_beyond: self.collection.round_id().map(|_| Default::default()),
             ..Default::default()
         };
         self.store_guard.record_report_and_fill_reply(&request, &mut reply);

@@ -17,7 +17,7 @@ use metadata::{
 };
 use metadata_copy::{ImageCopy, Origin};
 use mutants::Mutant;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Request, Status, Streaming};
 use tracing::{info, warn};
 
@@ -35,8 +35,6 @@ use crate::watch::CommittedImage;
 
 /// The timeout for reading a store, since a lost ensemble never responds.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest time that a ReadMetadata request waits for brokers to send their metadata.
-const COLLECT_MAX: Duration = Duration::from_secs(30);
 /// How long the controller keeps collecting the brokers' metadata after the last request from the
 /// recovery tool.
 const COLLECTION_LEASE: Duration = Duration::from_secs(10);
@@ -49,12 +47,11 @@ pub(super) type CopyStream = BoxStream<'static, Result<MetadataCopy, Status>>;
 
 impl ControllerService {
     pub(super) async fn read_all_copies(&self, request: &ReadMetadataRequest) -> CopyStream {
-        let (home, target, broker) = tokio::join!(
+        let (home, target) = tokio::join!(
             self.read_store_copy(Origin::Store, Some(self.multiplexer.current_store())),
             self.read_store_copy(Origin::NextStore, self.multiplexer.target_store()),
-            self.collect_newest_broker_copy(Duration::from_millis(request.collect_ms.into())),
         );
-        let found = [home, target, self.published_copy(), broker].into_iter().flatten();
+        let found = [home, target, self.published_copy()].into_iter().flatten();
         let mut copies: Vec<ImageCopy> = found.filter(|it| it.image.cluster_id.is_some()).collect();
         if request.summary {
             copies.iter_mut().for_each(|copy| copy.image = Arc::default());
@@ -85,20 +82,6 @@ impl ControllerService {
         let current = self.publication.current().map(|it| CommittedImage::clone(&it));
         let published = current.or_else(|| self.publication.newest_cached_image())?;
         Some(ImageCopy::new(Origin::Memory, self.id, published.position(), published.image))
-    }
-
-    /// Collects the brokers' copies of the metadata and returns the newest, for tools of earlier
-    /// releases.
-    async fn collect_newest_broker_copy(&self, duration: Duration) -> Option<ImageCopy> {
-        if duration.is_zero() {
-            return None;
-        }
-        let duration = duration.min(COLLECT_MAX);
-        self.collection
-            .open_or_extend_round(Uuid::new_v4().as_u64_pair().1, duration + COLLECTION_LEASE);
-        sleep(duration).await;
-        let copies = self.collection.copies().into_iter().filter(|it| it.origin == Origin::Broker);
-        copies.max_by_key(|it| it.position)
     }
 
     async fn read_store_copy(

@@ -280,7 +280,7 @@ fn summarize(report: &Report) -> String {
     };
     if !report.waiting.iter().all(is_omitted) {
         lines.push(
-            "start these brokers with their disks (upgrade those of an earlier release); if the disks are lost, run \
+            "start these brokers with their disks; if the disks are lost, run \
              `janus mode recover --accept-data-loss`"
                 .into(),
         );

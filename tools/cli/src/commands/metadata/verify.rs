@@ -106,7 +106,7 @@ async fn fetch_image_copies(
     let cluster = controllers.to_recovery_cluster();
     let (mut copies, mut errors) = (Vec::new(), Vec::new());
     for response in
-        join_all(cluster.controllers.keys().map(|id| cluster.read_copies(*id, 0, summary))).await
+        join_all(cluster.controllers.keys().map(|id| cluster.read_copies(*id, summary))).await
     {
         match response {
             Ok(found) => copies.extend(found),
