@@ -33,15 +33,14 @@ pub fn coordinator_partition<'a>(
 /// Creates an internal topic unless it exists. The broker acts as itself rather than as a client,
 /// because clients need no permission to trigger this.
 pub async fn ensure_exists(settings: &Settings, membership: &Membership, name: &str) {
-    const TARGET: &str = "janus_broker::api::topics_on_demand";
     if membership.images.load().topics.contains_key(name) {
         return;
     }
     let Some(command) = creation_command(settings, name) else { return };
     match membership.controller.submit_one(command, &Requester::broker(), CREATION_TIMEOUT).await {
         Ok(Ok(_) | Err(ControlError::TopicAlreadyExists(_))) => {}
-        Ok(Err(error)) => tracing::warn!(target: TARGET, "cannot create topic {name}: {error}"),
-        Err(error) => tracing::warn!(target: TARGET, "cannot create topic {name}: {error}"),
+        Ok(Err(error)) => tracing::warn!("cannot create topic {name}: {error}"),
+        Err(error) => tracing::warn!("cannot create topic {name}: {error}"),
     }
 }
 

@@ -127,12 +127,7 @@ impl LazyConnection {
                 _ => {}
             }
             if let Err(error) = self.send_batch::<R>(jobs).await {
-                tracing::debug!(
-                    target: "janus_broker::transactions::channel",
-                    "{} to broker {} failed: {error}",
-                    R::NAME,
-                    self.to
-                );
+                tracing::debug!("{} to broker {} failed: {error}", R::NAME, self.to);
             }
         }
     }

@@ -2,7 +2,6 @@
 
 mod clones;
 mod layers;
-mod loggers;
 mod manual;
 mod sources;
 mod targets;

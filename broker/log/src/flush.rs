@@ -183,11 +183,7 @@ impl Log {
             && plan.recovery_point == self.log_end_offset
             && let Err(error) = self.write_producer_snapshot(self.log_end_offset)
         {
-            tracing::warn!(
-                target: "partition_log::log",
-                %error,
-                "failed to write a producer snapshot; log recovery will take longer"
-            );
+            tracing::warn!(%error, "failed to write a producer snapshot; log recovery will take longer");
         }
     }
 

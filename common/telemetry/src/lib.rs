@@ -23,7 +23,6 @@ mod logging;
 mod page;
 mod process;
 mod recent;
-mod renamed_loggers;
 mod rotation;
 
 pub use build::write_build_metrics;

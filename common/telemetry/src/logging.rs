@@ -16,7 +16,6 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
 
-use crate::renamed_loggers::add_renamed_logger_directives;
 use crate::{LogLevels, RotatingFile};
 
 /// The log filter if `RUST_LOG` is not set. It silences noisy libraries. openraft logs internals at
@@ -51,8 +50,8 @@ pub struct LoggingConfig {
 
 /// Initializes logging for this process. `RUST_LOG` sets the log levels.
 pub fn init_logging(logging: &LoggingConfig) -> io::Result<()> {
-    let filter = EnvFilter::try_from_default_env()
-        .map_or_else(|_| EnvFilter::new(DEFAULT_FILTER), add_renamed_logger_directives);
+    let filter =
+        EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(DEFAULT_FILTER));
     let writer = match &logging.directory {
         None => BoxMakeWriter::new(io::stderr),
         Some(directory) => BoxMakeWriter::new(Mutex::new(RotatingFile::open(

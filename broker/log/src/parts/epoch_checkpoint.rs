@@ -45,11 +45,7 @@ impl EpochCheckpoint {
             })),
             Err(CheckpointError::Storage(error)) => Err(error),
             Err(corrupt) => {
-                tracing::warn!(
-                    target: "partition_log::open",
-                    error = %corrupt,
-                    "reading the leader epochs from the log instead"
-                );
+                tracing::warn!(error = %corrupt, "reading the leader epochs from the log instead");
                 Ok(None)
             }
         }

@@ -47,6 +47,6 @@ impl OrderedDeletion {
 /// Only logs an error, because deleting records must work on a full disk.
 fn warn_if_unrecorded(written: Result<(), StorageError>) {
     if let Err(error) = written {
-        tracing::warn!(target: "partition_log::log_start", %error, "failed to record the log start offset");
+        tracing::warn!(%error, "failed to record the log start offset");
     }
 }

@@ -134,7 +134,6 @@ impl Partition {
         let start = state.visible_start_offset().max(state.tiered_end());
         if start < end && state.replica.leader_in_epoch(-1).is_ok() {
             tracing::warn!(
-                target: "janus_broker::replica::partition",
                 "{}: serving offsets [{start}, {end}) again: the previous leader has deleted them, \
                  but they have not expired on this broker",
                 self.id
