@@ -178,7 +178,7 @@ impl Machines {
             MACHINES.into_iter().for_each(|number| machines.create_machine(number));
             return machines;
         }
-        machines.generate_deployment(MACHINES.len());
+        machines.generate_deployment();
         if secure {
             machines.bootstrap.credentials = admin_client::Credentials::read(
                 &machines.deployment_dir().join("client.properties"),
@@ -189,13 +189,19 @@ impl Machines {
         machines
     }
 
-    /// `janus deploy init` for the first `count` machines.
-    pub fn generate_deployment(&self, count: usize) {
-        let hosts = (1..=count).map(host).collect::<Vec<_>>().join(",");
+    fn generate_deployment(&self) {
+        let hosts = MACHINES.map(host).join(",");
         let secure = if self.secure { "--secure" } else { "" };
         let init =
             janus(&format!("deploy init --hosts {hosts} --mode {} {secure} --out", self.mode));
         init.argument(self.deployment_dir()).run_successfully();
+    }
+
+    /// Adds a machine with a broker to the deployment, and starts it.
+    pub fn add_host(&self, number: usize) {
+        let update = janus(&format!("deploy update --add {} --out", host(number)));
+        update.argument(self.deployment_dir()).run_successfully();
+        self.add_machine(number);
     }
 
     /// The directory that `janus deploy` writes.

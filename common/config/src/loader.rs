@@ -217,8 +217,8 @@ impl Loader {
         self.validate_and_set(key, &value, Source::Environment, origin.clone());
         let change = if value.trim() != text.trim() {
             format!(
-                "a backslash starts an escape, as in server.properties, but Janus 0.2.0 kept it; \
-                 if the escape is intended, nothing needs to change; otherwise {advice}"
+                "a backslash starts an escape, as in server.properties; if the escape is intended, \
+                 nothing needs to change; otherwise {advice}"
             )
         } else if properties::is_quoted(text.trim()) {
             format!(

@@ -141,8 +141,7 @@ fn soak_a_secured_deployment_is_rolled_switched_and_resized_under_load() {
                 janus("status --wait");
 
                 load.start_phase("a broker comes and goes");
-                machines.generate_deployment(FOURTH_MACHINE);
-                machines.add_machine(FOURTH_MACHINE);
+                machines.add_host(FOURTH_MACHINE);
                 machines.wait_for_status("the fourth broker runs", |it| {
                     it["brokers"][3]["state"] == "running"
                 });
@@ -161,8 +160,7 @@ fn soak_a_secured_deployment_is_rolled_switched_and_resized_under_load() {
 
 /// A fourth machine gets a broker, and the first partition of the load moves there.
 fn add_a_broker(machines: &Machines) {
-    machines.generate_deployment(FOURTH_MACHINE);
-    machines.add_machine(FOURTH_MACHINE);
+    machines.add_host(FOURTH_MACHINE);
     machines.wait_for_status("the fourth broker runs", |status| {
         status["brokers"]
             .as_array()

@@ -2,7 +2,6 @@
 //! for changing them.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use health::{Mode, Status};
 use serde::{Deserialize, Serialize};
@@ -134,46 +133,6 @@ impl Deployment {
         self.resolve_host_names("ensemble_hosts", &self.ensemble_hosts)?;
         self.backup.iter().try_for_each(BackupSchedule::check)?;
         Ok(self)
-    }
-
-    pub(crate) fn with_added_hosts(
-        &self,
-        directory: &Path,
-        wanted: &InitOptions,
-    ) -> Result<Self, UsageError> {
-        let listed = wanted.listed_hosts()?;
-        let added = listed.get(self.hosts.len()..).unwrap_or_default();
-        let removed = added.iter().find(|it| names(&self.removed_hosts).contains(&it.name));
-        let difference = if !names(&listed).starts_with(&names(&self.hosts)) {
-            format!("the hosts {}, which must stay first", names(&self.hosts).join(","))
-        } else if let Some(Host { name, .. }) = removed {
-            format!("no host {name}, which was removed; `janus deploy update --add` brings it back")
-        } else if listed.iter().zip(&self.hosts).any(|(listed, known)| listed.rack != known.rack) {
-            "other racks; repeat the earlier --racks, or use `janus deploy update --racks`"
-                .to_owned()
-        } else if wanted.mode.is_some_and(|it| it != self.mode) {
-            format!(
-                "{} mode; `janus deploy update` adds ZooKeeper servers (--ensemble), and records a \
-                 `janus mode switch` (--mode)",
-                self.mode
-            )
-        } else if wanted.secure && !self.secure {
-            "no security; see \"Securing a running cluster\" in the manual".to_owned()
-        } else {
-            let racks = added.iter().filter_map(|it| Some((it.name.clone(), it.rack.clone()?)));
-            return self.with_changes(UpdateOptions {
-                added_hosts: names(added),
-                racks: racks.collect(),
-                broker_hosts: wanted.broker_hosts.clone(),
-                controller_hosts: wanted.controller_hosts.clone(),
-                backup: wanted.backup.clone(),
-                ..UpdateOptions::default()
-            });
-        };
-        Err(UsageError::new(format!(
-            "{} describes a cluster with {difference}. For a new cluster, choose another directory",
-            directory.display()
-        )))
     }
 
     /// Adds and removes hosts, and changes their IDs and racks. A new host gets a broker.

@@ -64,7 +64,7 @@ const SHARED_HEADER: &str = "\
 ";
 
 /// The initial settings in a new deployment's `cluster.properties`. They are not added to an
-/// existing deployment, whose servers may run an earlier release.
+/// existing deployment, whose behavior they would change.
 const NEW_SETTINGS: &str = "
 # Moves the replicas of a lost broker to the others.
 janus.healing.enable=true
@@ -92,34 +92,27 @@ pub fn lock_directory(directory: &Path) -> Result<Option<File>> {
 }
 
 impl Deployment {
-    pub fn create_or_add_hosts(directory: &Path, wanted: InitOptions) -> Result<Self> {
-        match Self::read_and_ensure_credentials(directory)? {
-            Some(known) => {
-                known.with_added_hosts(directory, &wanted)?.write_all_files(directory, &known)
-            }
-            None => {
-                let new = Self::new(&wanted)?;
-                new.write_manifest(directory)?;
-                write_private(
-                    &directory.join(SHARED_FILE),
-                    &[SHARED_HEADER, NEW_SETTINGS].concat(),
-                )?;
-                let new = new.ensure_credentials_and_load_logins(directory)?;
-                new.write_all_files(directory, &new)
-            }
+    /// Writes a new deployment. Rejects a directory with other files, which could give a new cluster
+    /// the identity of an old one.
+    pub fn create(directory: &Path, wanted: InitOptions) -> Result<Self> {
+        if fs::read_dir(directory).is_ok_and(|mut it| it.next().is_some()) {
+            let problem = match directory.join(MANIFEST).exists() {
+                true => "already has a deployment; change it with `janus deploy update`, or",
+                false => "is not empty;",
+            };
+            let reason = format!("{} {problem} choose a new directory", directory.display());
+            return Err(UsageError::new(reason).into());
         }
+        let new = Self::new(&wanted)?;
+        new.write_manifest(directory)?;
+        write_private(&directory.join(SHARED_FILE), &[SHARED_HEADER, NEW_SETTINGS].concat())?;
+        let new = new.ensure_credentials_and_load_logins(directory)?;
+        new.write_all_files(directory, &new)
     }
 
     /// Applies `changes` to the `deployment.json` in `directory`, and updates all hosts' files.
     pub fn update(directory: &Path, changes: UpdateOptions) -> Result<Self> {
-        let known =
-            directory.join(MANIFEST).exists().then(|| Self::read_and_ensure_credentials(directory));
-        let known = known.transpose()?.flatten().ok_or_else(|| {
-            let directory = directory.display();
-            UsageError::new(format!(
-                "{directory} has no {MANIFEST}; `janus deploy init` creates one"
-            ))
-        })?;
+        let known = Self::read(directory)?.ensure_credentials_and_load_logins(directory)?;
         known.with_changes(changes)?.write_all_files(directory, &known)
     }
 
@@ -178,26 +171,15 @@ impl Deployment {
         Ok(Some(security))
     }
 
-    /// Reads the deployment, or returns `None` for an empty or missing directory. Rejects a
-    /// directory with other files, which could give a new cluster the identity of an old one.
-    fn read_and_ensure_credentials(directory: &Path) -> Result<Option<Self>> {
+    fn read(directory: &Path) -> Result<Self> {
         let path = directory.join(MANIFEST);
-        if path.exists() {
-            let corrupt = || format!("{} is corrupt", path.display());
-            let parsed: Self = serde_json::from_str(&text::read(&path)?).with_context(corrupt)?;
-            return parsed
-                .validate_and_fill_default_roles()
-                .with_context(corrupt)?
-                .ensure_credentials_and_load_logins(directory)
-                .map(Some);
-        }
-        if fs::read_dir(directory).is_ok_and(|mut it| it.next().is_some()) {
-            let reason = format!(
-                "{} is not empty and has no {MANIFEST}; choose a new directory",
-                directory.display()
-            );
+        if !path.exists() {
+            let directory = directory.display();
+            let reason = format!("{directory} has no {MANIFEST}; `janus deploy init` creates one");
             return Err(UsageError::new(reason).into());
         }
-        Ok(None)
+        let corrupt = || format!("{} is corrupt", path.display());
+        let parsed: Self = serde_json::from_str(&text::read(&path)?).with_context(corrupt)?;
+        parsed.validate_and_fill_default_roles().with_context(corrupt)
     }
 }

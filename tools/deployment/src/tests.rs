@@ -22,7 +22,7 @@ fn every_server_accepts_its_file_without_a_warning() {
         [Mode::Raft, Mode::ZooKeeper].into_iter().flat_map(|it| [(it, false), (it, true)])
     {
         let directory = tempfile::tempdir().unwrap();
-        Deployment::create_or_add_hosts(
+        Deployment::create(
             directory.path(),
             init_options("a,2001:db8::2,192.0.2.3", Some(mode), secure),
         )
@@ -41,27 +41,22 @@ fn every_server_accepts_its_file_without_a_warning() {
 }
 
 #[test]
-fn a_second_run_only_adds_hosts_and_another_directory_is_another_cluster() {
+fn a_directory_is_initialized_once_and_another_directory_is_another_cluster() {
     let (one, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let read = |name: &str| fs::read_to_string(one.path().join(name)).unwrap();
-    let first =
-        Deployment::create_or_add_hosts(one.path(), init_options("a,b,c", None, true)).unwrap();
+    let first = Deployment::create(one.path(), init_options("a,b,c", None, true)).unwrap();
     fs::write(one.path().join("hosts/a/broker.properties"), "edited").unwrap();
-    Deployment::create_or_add_hosts(one.path(), init_options("a,b,c,d", None, false)).unwrap();
+    let again = Deployment::create(one.path(), init_options("a,b,c,d", None, true)).unwrap_err();
+    assert!(again.is::<UsageError>() && again.to_string().contains("deploy update"), "{again}");
+    assert!(!one.path().join("hosts/d").exists());
+    let added = UpdateOptions { added_hosts: vec!["d".into()], ..Default::default() };
+    Deployment::update(one.path(), added).unwrap();
     assert_eq!(read("hosts/a/broker.properties"), "edited");
     assert_eq!(read("hosts/d/cluster-id").trim(), first.cluster_id);
     assert_eq!(read("hosts/d/secret"), read("hosts/a/secret"));
     assert!(read("hosts/d/broker.properties").contains("CLIENT://d:9092"));
     assert!(!one.path().join("hosts/d/controller.properties").exists());
-    for wrong in [
-        init_options("d", None, false),
-        init_options("b,a,c,d", None, false),
-        init_options("a,b,c,d", Some(Mode::ZooKeeper), false),
-    ] {
-        assert!(Deployment::create_or_add_hosts(one.path(), wrong).unwrap_err().is::<UsageError>());
-    }
-    let second =
-        Deployment::create_or_add_hosts(other.path(), init_options("a,b,c", None, false)).unwrap();
+    let second = Deployment::create(other.path(), init_options("a,b,c", None, false)).unwrap();
     assert_ne!(second.cluster_id, first.cluster_id);
 }
 
@@ -70,8 +65,7 @@ fn invalid_hosts_write_nothing() {
     let directory = tempfile::tempdir().unwrap();
     for hosts in ["a,A,b", "a:9092", "a,,b", "../a", "localhost,b,c", "0.0.0.0"] {
         let error =
-            Deployment::create_or_add_hosts(directory.path(), init_options(hosts, None, false))
-                .unwrap_err();
+            Deployment::create(directory.path(), init_options(hosts, None, false)).unwrap_err();
         assert!(error.is::<UsageError>(), "{hosts}");
     }
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
@@ -82,8 +76,7 @@ struct DeploymentDirectory(tempfile::TempDir);
 impl DeploymentDirectory {
     fn new(hosts: &str, mode: Mode) -> Self {
         let files = Self(tempfile::tempdir().unwrap());
-        Deployment::create_or_add_hosts(files.0.path(), init_options(hosts, Some(mode), true))
-            .unwrap();
+        Deployment::create(files.0.path(), init_options(hosts, Some(mode), true)).unwrap();
         files
     }
 
@@ -124,8 +117,8 @@ impl DeploymentDirectory {
         file.unwrap().get(key).unwrap_or_default().to_owned()
     }
 
-    fn add_hosts(&self, hosts: &str) -> Result<Deployment> {
-        Deployment::create_or_add_hosts(self.0.path(), init_options(hosts, None, false))
+    fn add_host(&self, name: &str) -> Result<Deployment> {
+        self.update(UpdateOptions { added_hosts: vec![name.into()], ..Default::default() })
     }
 
     fn update(&self, changes: UpdateOptions) -> Result<Deployment> {
@@ -150,13 +143,13 @@ fn a_new_host_gets_the_edits_that_all_hosts_share() {
         }
         files.append("b/broker", "num.io.threads=2");
         let before = files.read("hosts/b/broker.properties");
-        let warnings = files.add_hosts("a,b,c,d").unwrap().warnings;
+        let warnings = files.add_host("d").unwrap().warnings;
         assert_eq!(files.get("d/broker", RETENTION), "-1");
         assert_eq!(files.get("d/broker", "num.io.threads"), "");
         assert!(warnings[0].ends_with("have their own num.io.threads"), "{warnings:?}");
         assert_eq!(files.read("hosts/b/broker.properties"), before);
         assert_eq!(files.read("hosts/a/start"), files.read("hosts/d/start"));
-        files.add_hosts("a,b,c,d,e").unwrap();
+        files.add_host("e").unwrap();
         assert_eq!(files.get("e/broker", RETENTION), "-1");
     }
 }
@@ -165,11 +158,11 @@ fn a_new_host_gets_the_edits_that_all_hosts_share() {
 fn no_host_is_added_while_its_retention_is_ambiguous() {
     let files = DeploymentDirectory::new("a,b,c", Mode::Raft);
     files.append("b/broker", "log.retention.hours=-1");
-    let error = files.add_hosts("a,b,c,d").unwrap_err().to_string();
+    let error = files.add_host("d").unwrap_err().to_string();
     assert!(error.contains("disagree on log.retention.hours, which is edited for b"), "{error}");
     assert!(!files.0.path().join("hosts/d").exists());
     files.write(SHARED_FILE, "log.retention.hours=720");
-    let warnings = files.add_hosts("a,b,c,d").unwrap().warnings;
+    let warnings = files.add_host("d").unwrap().warnings;
     let found = ["a/broker", "b/broker", "d/broker"].map(|it| files.get(it, RETENTION));
     assert_eq!(found, ["720", "-1", "720"]);
     assert!(warnings[0].contains("b/broker.properties keeps its own log.retention.hours"));
@@ -215,7 +208,7 @@ fn all_files_follow_a_change_of_the_controllers() {
     }
     change("d,b,c").unwrap();
     assert_eq!(files.get("d/controller", "janus.healing.enable"), "");
-    files.add_hosts("a,b,c,d,e").unwrap();
+    files.add_host("e").unwrap();
     for server in ["a/broker", "b/controller", "d/controller", "e/broker"] {
         assert_eq!(
             files.get(server, "controller.quorum.bootstrap.servers"),
@@ -260,7 +253,7 @@ fn controllers_are_spread_over_racks_or_the_critical_rack_is_named() {
             racks,
             ..init_options("h1,h2,h3,h4,h5,h6", Some(Mode::ZooKeeper), false)
         };
-        Deployment::create_or_add_hosts(tempfile::tempdir().unwrap().path(), wanted).unwrap()
+        Deployment::create(tempfile::tempdir().unwrap().path(), wanted).unwrap()
     };
     let spread = write("a,a,b,b,c,c");
     assert_eq!(spread.voters(), "101@h1:9093,103@h3:9093,105@h5:9093");
@@ -345,7 +338,7 @@ fn controllers_can_have_their_own_machines() {
         controller_hosts: hosts("a,b,c"),
         ..init_options("a,b,c,d,e,f", Some(Mode::ZooKeeper), true)
     };
-    let deployment = Deployment::create_or_add_hosts(files.0.path(), wanted).unwrap();
+    let deployment = Deployment::create(files.0.path(), wanted).unwrap();
     assert_eq!(deployment.bootstrap(), "d:9092,e:9092,f:9092");
     let ids =
         ["a/broker", "a/controller", "d/broker", "d/controller"].map(|it| files.get(it, "node.id"));
@@ -364,8 +357,7 @@ fn a_removed_broker_or_host_stays_removed_and_the_others_keep_their_ids() {
     assert_eq!(deployment.bootstrap(), "b:9092,c:9092,e:9092");
     assert_eq!(files.read("hosts/d/start"), "");
     files.update(remove("e")).unwrap();
-    assert!(files.add_hosts("a,b,c,d").unwrap_err().to_string().contains("which was removed"));
-    files.add_hosts("a,b,c,f").unwrap();
+    files.add_host("f").unwrap();
     let ids =
         ["a/broker", "a/controller", "c/broker", "f/broker"].map(|it| files.get(it, "node.id"));
     assert_eq!(ids, ["", "101", "3", "6"]);
@@ -426,7 +418,7 @@ fn a_backup_schedule_is_added_changed_and_removed() {
     assert_eq!(setting("timer", "OnCalendar="), "*-*-* 05,13,21:05:00 UTC");
     update(BackupChanges { rate: Some(None), ..Default::default() });
     assert_eq!(command(), r#" --wait 10m --to "/mnt/b" --keep 9"#);
-    assert_eq!(files.add_hosts("a,b,c,d,e").unwrap().changed_hosts, ["e"]);
+    assert_eq!(files.add_host("e").unwrap().changed_hosts, ["e"]);
     assert_eq!(files.read("hosts/e/janus-backup.timer"), files.read("hosts/a/janus-backup.timer"));
     assert_eq!(files.get("e/broker", AGE), "43200000");
 
@@ -449,7 +441,7 @@ fn an_invalid_backup_schedule_writes_nothing() {
     let invalid = paths.into_iter().chain([0, 90, 5 * 60, 48 * 60].map(every));
     for backup in invalid.chain(["24:00", "1:60", "1:5", "noon"].map(at)).chain([no_directory]) {
         let wanted = InitOptions { backup: backup.clone(), ..init_options("a", None, false) };
-        let error = Deployment::create_or_add_hosts(directory.path(), wanted).unwrap_err();
+        let error = Deployment::create(directory.path(), wanted).unwrap_err();
         assert!(error.to_string().contains("--backup-"), "{backup:?}: {error}");
     }
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);

@@ -96,7 +96,10 @@ fn a_variable_is_parsed_as_the_value_of_a_property() {
                 "{text:?}"
             );
             let [warning] = settings.warnings() else { panic!("{:?}", settings.warnings()) };
-            assert!(warning.contains(variable) && warning.contains("0.2.0"), "{warning}");
+            assert!(
+                warning.contains(variable) && warning.contains("starts an escape"),
+                "{warning}"
+            );
             assert!(!warning.contains("one"), "the value is not shown: {warning}");
         }
     }

@@ -131,8 +131,7 @@ fn soak_a_machine_is_replaced_after_the_controllers_and_the_mode_have_changed() 
         janus("status --wait");
         janus("topics create orders");
         machines.janus("produce orders").input("kept\n").run_successfully();
-        machines.generate_deployment(4);
-        machines.add_machine(4);
+        machines.add_host(4);
 
         let hosts = [2, 3, 4].map(host);
         let warnings = run_deploy_update(machines, &format!("--controllers {}", hosts.join(",")));

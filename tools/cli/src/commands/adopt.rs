@@ -36,9 +36,6 @@ pub(crate) struct Plan {
     /// Add or override a setting from the --config file; an empty value removes it
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Has no effect, because adoption keeps every group
-    #[arg(long, value_name = "GROUP", hide = true)]
-    accept_loss_of: Vec<String>,
 }
 
 /// Write this machine's configuration files, and give the stopped Kafka server's directories to Janus

@@ -54,7 +54,7 @@ pub(crate) struct Init {
     /// The hosts that run a controller and, in ZooKeeper mode, a ZooKeeper server [default: three]
     #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
     controllers: Option<Vec<String>>,
-    /// Coordination mode [default: raft, or the mode of the existing deployment in --out]
+    /// Coordination mode [default: raft]
     #[arg(long, value_enum)]
     mode: Option<Mode>,
     /// Enable TLS, SCRAM and ACLs, and create the certificates
@@ -208,7 +208,7 @@ impl Init {
             secure,
             backup: backup.into(),
         };
-        let deployment = Deployment::create_or_add_hosts(&out, wanted)?;
+        let deployment = Deployment::create(&out, wanted)?;
         if package.is_some() {
             Package::store(package.as_ref(), &out)?;
         }

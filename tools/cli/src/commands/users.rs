@@ -31,7 +31,6 @@ pub(crate) enum Users {
     List,
     /// Create a user; the password is read from the terminal or from stdin
     #[command(
-        alias = "add",
         after_help = "Examples:\n  janus users create alice\n  janus users create bob --password-file bob.txt"
     )]
     Create(SetPasswordArgs),

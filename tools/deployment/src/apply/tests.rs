@@ -44,7 +44,7 @@ impl World {
             secure: true,
             ..Default::default()
         };
-        Deployment::create_or_add_hosts(directory.path(), options).unwrap();
+        Deployment::create(directory.path(), options).unwrap();
         Self { directory, hosts: BTreeMap::new(), cluster: None }
     }
 
