@@ -29,7 +29,6 @@ SCENARIOS = {
     "upgrade-tarball": (upgrades.tarball, 3),
     "upgrade-deb": (upgrades.deb, 3),
     "upgrade-units-of-start": (upgrades.units_of_start, 3),
-    "upgrade-strict-units": (upgrades.strict_units, 3),
     "kills-changes": (kills.during_changes, 4),
     "kills-upgrade": (kills.during_upgrade, 3),
     "mistakes-key-store": (mistakes.key_store, 3),

@@ -8,10 +8,6 @@ import state
 from deployment import BROKER, CONTROLLER, Deployment, step
 from load import Load
 
-# Release 0.3.0, whose broker unit kills a process that calls `cachestat`.
-STRICT_FILTER_COMMIT = "2dece881"
-# With this setting, a broker calls it.
-CACHE_SETTING = "janus.fetch.check.expiration.ms"
 UNITS = (BROKER, CONTROLLER)
 
 
@@ -50,13 +46,6 @@ def check_units(deployment, kind):
             machine.run("dpkg --verify janus-streaming | (! grep .)")
 
 
-def check_cache_setting(deployment, load):
-    """A broker that was restarted before systemd had the new unit would still run under the old filter."""
-    with state.no_restart(deployment.machines):
-        deployment.janus(f"config set broker default {CACHE_SETTING}=600000")
-        load.continues(30)
-
-
 def upgrade(root, machines, kind, prepare=lambda deployment: None):
     deployment = deploy_previous(root, machines, kind, prepare)
     with Load(deployment) as load:
@@ -66,7 +55,7 @@ def upgrade(root, machines, kind, prepare=lambda deployment: None):
             deployment.apply()
         with step("new units"):
             check_units(deployment, kind)
-            check_cache_setting(deployment, load)
+            load.continues()
         with step("nothing to do"):
             state.check_nothing_to_do(deployment)
         if kind == "deb":
@@ -94,17 +83,3 @@ def remove_packaged_units(deployment):
 
 def units_of_start(root, machines):
     upgrade(root, machines, "tarball", remove_packaged_units)
-
-
-def install_strict_units(deployment):
-    """As on a host that 0.3.0 has set up: later releases have left its units and its cluster.properties alone."""
-    remove_packaged_units(deployment)
-    deployment.set(CACHE_SETTING, None)
-    for unit in UNITS:
-        text = packages.git("show", f"{STRICT_FILTER_COMMIT}:deploy/systemd/{unit}.service")
-        for machine in deployment.machines:
-            machine.write(f"/etc/systemd/system/{unit}.service", text)
-
-
-def strict_units(root, machines):
-    upgrade(root, machines, "tarball", install_strict_units)

@@ -59,9 +59,6 @@ backup_units='janus-backup.service janus-backup.timer'
 # These complete /etc/janus to a directory like this one, so that a backup of it can set up a new machine.
 copies="start host sysctl.conf myid find-zookeeper logback.xml log4j.properties zookeeper.service
     janus-broker.service janus-controller.service $backup_units"
-# The checksums of the units that were installed without a copy in $originals: see is_released_unit.
-released_units='37279ef5b4def5ab e4175c4099038076 b460ae89720f6a94 fcff3af1b29202ef 05b14115c8455329 33b448db98a2523f
-    9c9f13fb51d0e232 b4ac1470ec189000 cacd99075f877597 7b0ace601faa1f27 986d861e6fd322d4'
 # Set if `janus deploy apply` is about to install a package below this prefix.
 prefix=${JANUS_PACKAGE_PREFIX:-}
 work=$(mktemp -d)
@@ -136,15 +133,6 @@ is_current() {
     contents "$1" | cmp -s - "$2"
 }
 
-# is_released_unit NAME TARGET: whether it differs from the unit of a release only in what `contents` fills in.
-is_released_unit() {
-    sum=$(sed -E -e "s,^ExecStart=$(program "${1%.*}") ,ExecStart=${1%.*} ," -e 's,^ExecStart=/usr(/local)?/bin/,ExecStart=,' \
-        -e 's,^ExecStart=[^ ]*/java ,ExecStart=java ,' -e 's, -cp [^ ]* , ,' \
-        -e 's, -Djava.security.auth.login.config=/etc/zookeeper/jaas.conf,,' "$2" | sha256sum | cut -c -16)
-    case $released_units in *"$sum"*) return 0 ;; esac
-    return 1
-}
-
 # is_edited FILE TARGET: whether installing FILE would discard something that this script has not installed.
 is_edited() {
     if [ ! -e "$2" ] || is_current "$1" "$2"; then return 1; fi
@@ -152,7 +140,6 @@ is_edited() {
     if [ "$1" = secret ]; then return 0; fi
     if cmp -s "$originals/$1" "$2"; then return 1; fi
     case $1 in
-    *.service) ! is_released_unit "$1" "$2" ;;
     ca.pem) ! $is_set_up || grep -qvxFf "$1" "$2" ;;
     esac
 }
@@ -214,7 +201,7 @@ install_file() {
         sync "$3.new"
         if [ -e "$3" ]; then
             case $1:$2 in
-            *:jaas.conf | *.properties) echo "updated $3; restart its server if janus status says so, or if it runs 0.4.0" >&2 ;;
+            *:jaas.conf | *.properties) echo "updated $3; restart its server if janus status says so" >&2 ;;
             trust:* | keys:* | other:*) echo "updated $3" >&2 ;;
             *) echo "updated $3; restart its server to apply the change" >&2 ;;
             esac
@@ -282,14 +269,8 @@ run_check() {
 # check_server ROLE: fails if the server would not start with its new files.
 check_server() {
     checker=$(command -v janus)
-    "$checker" deploy check --help >/dev/null 2>&1 || checker=$prefix/bin/janus
-    if ! "$checker" deploy check --help >/dev/null 2>&1; then
-        for file in "$1.properties" $credentials; do
-            ! $strict || cmp -s "$file" "/etc/janus/$file" ||
-                fail "this release of Janus cannot check $file; name a newer one with janus deploy update --package"
-        done
-        return 0
-    fi
+    "$checker" deploy check --help >/dev/null 2>&1 ||
+        fail "$checker is older than 0.5.0; see docs/operations/upgrading.md"
     group=root staged=$work/$1
     if $is_set_up; then group=janus; fi
     install -d -m 750 -g $group "$staged"

@@ -55,10 +55,9 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
             ./start --update && status=0 || status=$?; mv saved broker.properties; exit $status";
         let error = machines.shell(1, without_keys).run().expect_failure(1);
         assert!(error.contains("the broker cannot run with its new files"), "{error}");
-        // The unit of 0.3.0 is replaced, but not an edit of it.
+        // A unit that an earlier run has installed is replaced, but not an edit of it.
         let old_unit = "unit=/etc/systemd/system/janus-broker.service
-            grep -v -e '^Runtime' -e 'reports here' -e 'ErrorNumber' -e 'newer system calls' janus-broker.service |
-                sed 's/ mincore//' >old
+            sed 's/ mincore//' janus-broker.service >old; cp old /etc/janus/.installed/janus-broker.service
             cp old $unit; echo '#' >>$unit; ./start --update; ! cmp -s janus-broker.service $unit || exit 1
             cp old $unit; ./start --update; cmp janus-broker.service $unit";
         machines.run_admin_script(1, old_unit);
