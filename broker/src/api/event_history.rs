@@ -57,7 +57,6 @@ async fn relay(broker: &Broker, id: i32, age_max_us: u64) -> Result<(Instant, By
     let reply = controller.read_events(request).await.map_err(|_| ErrorCode::NetworkException)?;
     match reply.into_inner() {
         reply if reply.controller_id != id => Err(ErrorCode::NetworkException),
-        reply if reply.history.is_empty() => Err(ErrorCode::UnsupportedVersion),
         reply => Ok((asked, reply.history)),
     }
 }

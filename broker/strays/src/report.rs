@@ -9,38 +9,29 @@ use uuid::Uuid;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerStorageReport {
-    /// The broker that responded. Releases before 0.3.0 omit it.
-    #[serde(default)]
+    /// The broker that responded.
     pub broker_id: Option<i32>,
     pub stray_count: usize,
     /// The logs that the broker keeps but does not serve. Filled only in the response to
     /// [`crate::StraysRequest::List`].
     pub strays: Vec<Stray>,
     /// The logs that the broker deletes by itself, once other replicas have their records. Filled
-    /// like `strays`. Releases before 0.4.0 omit them and their size.
-    #[serde(default)]
+    /// like `strays`.
     pub retired: Vec<Stray>,
-    #[serde(default)]
     pub retired_bytes: u64,
     pub halted: Vec<HaltedFollower>,
     pub offline: Vec<OfflineReplicaInfo>,
     /// The log directories whose replicas reject writes for lack of space.
-    #[serde(default)]
     pub full_directories: Vec<String>,
     /// The partitions with corrupt records that could not be repaired from another replica.
-    #[serde(default)]
     pub corrupt: Vec<String>,
     /// Whether the broker is in a controlled shutdown, which Kafka's APIs do not show. Set only in
-    /// the response to [`crate::StraysRequest::Status`]. Release 0.2.0 omits it.
-    #[serde(default)]
+    /// the response to [`crate::StraysRequest::Status`].
     pub is_stopping: Option<bool>,
     /// The partitions that the broker leads with a read-only replica. Filled only in the response
     /// to [`crate::StraysRequest::Status`].
-    #[serde(default)]
     pub read_only: Vec<String>,
     /// The broker's conditions. Filled only in the response to [`crate::StraysRequest::Status`].
-    /// Releases before 0.4.0 omit them.
-    #[serde(default)]
     pub conditions: Vec<Condition>,
 }
 
@@ -143,7 +134,6 @@ pub struct OfflineReplicaInfo {
     pub topic_id: Uuid,
     pub error: String,
     /// Whether a reassignment is adding this replica, and has a leader to copy it from.
-    #[serde(default)]
     pub is_adding: bool,
 }
 

@@ -30,8 +30,7 @@ pub enum Verdict {
         log_start_offset: i64,
         /// The part of `log_start_offset` that DeleteRecords has ordered.
         ordered_start_offset: i64,
-        /// The size of the replica's log. Releases before 0.5.0 do not report it.
-        #[serde(default)]
+        /// The size of the replica's log.
         size_bytes: u64,
     },
     /// The leader has other records. Those that it shares end at `end_offset` at the latest, and

@@ -33,8 +33,8 @@ pub type Entry = (i32, i32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ownership {
     Recorded,
-    /// Apache Kafka, or Janus below `janus.version` 5. The entries of a partition that a command
-    /// moves count as its own, and so do the brokers' own rates.
+    /// Apache Kafka. The entries of a partition that a command moves count as its own, and so do
+    /// the brokers' own rates.
     Assumed,
 }
 

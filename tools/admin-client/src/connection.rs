@@ -27,12 +27,15 @@ pub(crate) const CLIENT_ID: &str = "janus";
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// How long to try one IP address of a host name before also trying the next one.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// The `janus.version` whose brokers serve JanusMirror.
-const MIRROR_LEVEL: i16 = 5;
-/// The same for JanusTier.
-const TIER_LEVEL: i16 = 6;
-/// The `janus.version` that a broker must support to serve JanusClientMetrics.
-const CLIENT_METRICS_LEVEL: i16 = 6;
+/// The APIs that every Janus broker serves in version 0, and omits from ApiVersions.
+const JANUS_APIS: [kafka::ApiKey; 6] = [
+    kafka::ApiKey::JanusStrays,
+    kafka::ApiKey::JanusEvents,
+    kafka::ApiKey::JanusEventHistory,
+    kafka::ApiKey::JanusMirror,
+    kafka::ApiKey::JanusTier,
+    kafka::ApiKey::JanusClientMetrics,
+];
 
 /// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
@@ -170,19 +173,7 @@ impl Connection {
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
         if served.supported_features.iter().any(|it| &*it.name == "janus.version") {
-            connection.versions.insert(kafka::ApiKey::JanusStrays.code(), (0, 0));
-            connection.versions.insert(kafka::ApiKey::JanusEvents.code(), (0, 0));
-            connection.versions.insert(kafka::ApiKey::JanusEventHistory.code(), (0, 0));
-        }
-        for (api, level) in [
-            (kafka::ApiKey::JanusMirror, MIRROR_LEVEL),
-            (kafka::ApiKey::JanusTier, TIER_LEVEL),
-            (kafka::ApiKey::JanusClientMetrics, CLIENT_METRICS_LEVEL),
-        ] {
-            let mut features = served.supported_features.iter();
-            if features.any(|it| &*it.name == "janus.version" && it.max_version >= level) {
-                connection.versions.insert(api.code(), (0, 0));
-            }
+            connection.versions.extend(JANUS_APIS.map(|api| (api.code(), (0, 0))));
         }
         Ok(connection)
     }

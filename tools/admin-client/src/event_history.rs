@@ -82,13 +82,12 @@ impl Reader {
         let connection = connection.context("it does not respond")?;
         let sent_us = unix_time().as_micros() as u64;
         let response = connection.with_timeout(TIMEOUT).call(&request).await;
-        let response = response.context("it does not respond, or runs an older release")?;
+        let response = response.context("it does not respond")?;
         match ErrorCode::from(response.error_code) {
             ErrorCode::None => {}
             ErrorCode::ClusterAuthorizationFailed => {
                 bail!("this needs Describe on the cluster; {ACL_ADVICE}")
             }
-            ErrorCode::UnsupportedVersion => bail!("it runs an older release"),
             _ => bail!("it does not respond"),
         }
         let history = ServerHistory {

@@ -195,11 +195,17 @@ impl Client {
         self.controller = Some(response.controller_id).filter(|id| *id >= 0);
     }
 
-    /// The finalized `janus.version`, or `None` for Apache Kafka and for level 1.
+    /// Whether the cluster runs Janus, rather than Apache Kafka.
+    pub fn is_janus(&self) -> bool {
+        self.any.is_janus()
+    }
+
+    /// The finalized `janus.version`, or `None` for Apache Kafka.
     pub async fn janus_version(&mut self) -> Result<Option<i16>> {
         let response = self.call(&connection::api_versions_request()).await?;
         let feature = response.finalized_features.iter().find(|it| &*it.name == "janus.version");
-        Ok(feature.map(|it| it.max_version_level))
+        // Level 1 is not listed.
+        Ok(self.is_janus().then(|| feature.map_or(1, |it| it.max_version_level)))
     }
 
     /// Sends a request to any broker, and fails over to another one if it is unreachable.

@@ -65,7 +65,7 @@ impl Client {
         progress: impl FnMut(MoveProgress),
     ) -> Result<()> {
         let window = MoveWindow::new(moves, matches!(origin, Origin::Balance | Origin::Drain(_)));
-        let (topics, ownership) = (window.topics(), self.throttle_ownership().await?);
+        let (topics, ownership) = (window.topics(), self.throttle_ownership());
         let avoided = BTreeSet::from_iter(match origin {
             Origin::Drain(id) => Some(id),
             _ => None,

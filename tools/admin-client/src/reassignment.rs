@@ -45,7 +45,7 @@ impl Client {
         };
         let is_cancelled = |name: &&PartitionName| rejected.iter().all(|it| it.0 != **name);
         let cancelled = Vec::from_iter(partitions.iter().filter(is_cancelled).cloned());
-        let ownership = self.throttle_ownership().await?;
+        let ownership = self.throttle_ownership();
         if self.unthrottle(&cancelled, ownership).await? {
             self.restore_rates_if_idle(ownership).await?;
         } else if ownership == Ownership::Recorded {

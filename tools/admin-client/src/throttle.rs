@@ -12,13 +12,10 @@ use crate::{Change, Client, ClientError, PartitionName, Resource};
 
 /// The `ConfigSource` of a topic's own value, and of a broker's own dynamic value.
 const OWN_SOURCES: [i8; 2] = [1, 2];
-/// The `janus.version` from which every server knows the keys that record Janus's throttles.
-const RECORDING_LEVEL: i16 = 5;
 
 impl Client {
-    pub(crate) async fn throttle_ownership(&mut self) -> Result<Ownership> {
-        let level = self.janus_version().await?;
-        Ok(if level >= Some(RECORDING_LEVEL) { Ownership::Recorded } else { Ownership::Assumed })
+    pub(crate) fn throttle_ownership(&self) -> Ownership {
+        if self.is_janus() { Ownership::Recorded } else { Ownership::Assumed }
     }
 
     /// Sets replication throttles for these reassignments on every running broker.

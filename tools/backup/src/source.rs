@@ -150,7 +150,7 @@ async fn exchange(
     request: &BackupRequest,
 ) -> Result<BackupResponse, String> {
     let response = connection.call(request, 0, REQUEST_TIMEOUT).await;
-    response.map_err(|error| format!("{error} (a broker older than 0.4.0 closes the connection)"))
+    response.map_err(|error| error.to_string())
 }
 
 fn failure(response: &BackupResponse) -> Option<String> {

@@ -58,7 +58,7 @@ export async function store(part, generation, state) {
       const status = (/** @type {typeof shown[0]} */ it) => shown.length < 2 ? undefined : it.generation === inUse ? 'the source'
         : `the target${it.copied ? `, which has copied up to offset ${it.copied.source_offset}` : ''}`;
       show((isSwitching || shown.length > 1) && switchSteps(view, inUse), h('div', { class: 'stores' }, shown.map(it => drawStore(it, status(it), silent))),
-        !shown.length && h('p', { class: 'empty' }, 'No controller has reported its store. Controllers of an older release do not.'),
+        !shown.length && h('p', { class: 'empty' }, 'No controller has reported its store.'),
         view.unread.map(([server, why]) => h('p', { class: 'note' }, `The events of ${server} are missing: ${why}.`)));
     } catch (error) {
       const { message } = /** @type {Error} */ (error);

@@ -259,7 +259,7 @@ impl ClusterMonitor {
             if pause.is_none() {
                 continue;
             }
-            // Servers of an older release have no such request, which leaves what polling finds.
+            // Apache Kafka has no such request, which leaves what polling finds.
             let Ok(history) = read_event_histories(&self.bootstrap, since).await else { continue };
             let found = tokio::task::spawn_blocking(move || find_incidents(&history)).await;
             let mut incidents = found.unwrap_or_default();

@@ -541,9 +541,7 @@ fn each_condition_is_one_problem_with_its_remedy() {
     let rest = format!("here (and 1 more); {}", advice(kind));
     for (corrupt, conditions, expected) in [
         (Vec::new(), of(kind), format!("corrupt data on broker 1: {rest}")),
-        (corrupt.clone(), of(kind), format!("{failed}: {rest}")),
-        // A broker of an older release sends no conditions.
-        (corrupt, Vec::new(), format!("{failed}; search its log for `cannot repair`")),
+        (corrupt, of(kind), format!("{failed}: {rest}")),
     ] {
         let storage = BrokerStorage { corrupt, conditions, ..Default::default() };
         seen.storage.insert("broker-1:1".into(), Ok(storage));
@@ -578,13 +576,6 @@ fn a_full_disk_is_the_named_cause_with_and_without_the_secret() {
             "broker 1 rejects writes to orders-0 because a disk is full"
         );
     }
-    let mut seen = SimulatedCluster::new(Mode::Raft, &[]).observe(Access::WithoutSecret);
-    let of_old_release = BrokerStorage { strays: Some(0), ..Default::default() };
-    seen.storage.insert("broker-1:1".into(), Ok(of_old_release));
-    assert_eq!(
-        compute_status(&seen).unchecked[0].summary,
-        "1 broker was not checked for full disks"
-    );
 }
 
 #[test]

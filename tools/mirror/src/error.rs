@@ -68,7 +68,7 @@ impl MirrorError {
             )),
             (ClientError::Unsupported { message: "MirrorRequest", address }, _) => {
                 Self::Unsupported(format!(
-                    "the broker at {address} has no mirrors; it must run Janus 0.4.0 or later"
+                    "the broker at {address} has no mirrors; it must run Janus"
                 ))
             }
             (ClientError::Unsupported { .. }, _) => Self::Unsupported(format!("{side}: {reason}")),

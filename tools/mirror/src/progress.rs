@@ -93,7 +93,7 @@ pub(crate) struct GroupsProgress {
 /// The progress of every partition, by its name in the target.
 pub(crate) type MirrorProgress = BTreeMap<TopicPartition, Progress>;
 
-/// The latest summary. The copiers of release 0.4 report none.
+/// The latest summary.
 pub(crate) fn summary(all: &MirrorProgress) -> Option<&Summary> {
     let reporting = all.values().filter(|it| it.summary.is_some());
     reporting.max_by_key(|it| it.reported_ms)?.summary.as_deref()

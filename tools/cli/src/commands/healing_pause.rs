@@ -6,7 +6,6 @@ use std::time::Duration;
 use admin_client::{Change, Resource};
 use anyhow::{Context, Result};
 use health::Status;
-use metadata::features::RELEASE_0_4;
 use metadata::healing::{MAINTENANCE, PAUSE};
 
 use crate::arguments::GlobalOptions;
@@ -21,8 +20,6 @@ pub(super) enum HealingPause {
     NotNeeded,
     /// It expires unless the command renews it.
     Expiring,
-    /// Below `janus.version` 5, where a controller may not know the setting that expires.
-    Maintenance,
 }
 
 impl HealingPause {
@@ -40,12 +37,8 @@ impl HealingPause {
             ));
             return Ok(Self::NotNeeded);
         }
-        let (pause, change) = match client.janus_version().await? >= Some(RELEASE_0_4) {
-            true => (Self::Expiring, renewal(0)),
-            false => (Self::Maintenance, Change::Set(MAINTENANCE.into(), "true".into())),
-        };
-        configure(common, change).await.context("cannot pause healing")?;
-        Ok(pause)
+        configure(common, renewal(0)).await.context("cannot pause healing")?;
+        Ok(Self::Expiring)
     }
 
     pub(super) async fn keep_renewing(self, common: &GlobalOptions) -> Infallible {
@@ -62,12 +55,10 @@ impl HealingPause {
     }
 
     pub(super) async fn end(self, common: &GlobalOptions) -> Result<()> {
-        let key = match self {
-            Self::NotNeeded => return Ok(()),
-            Self::Expiring => PAUSE,
-            Self::Maintenance => MAINTENANCE,
-        };
-        configure(common, Change::Unset(key.into())).await.context("cannot resume healing")
+        if self == Self::NotNeeded {
+            return Ok(());
+        }
+        configure(common, Change::Unset(PAUSE.into())).await.context("cannot resume healing")
     }
 }
 

@@ -87,27 +87,6 @@ impl Rules<'_> {
         ] {
             self.add_finding_for_servers(Degraded, Subject::Brokers, &ids, verbs);
         }
-        // Find the brokers whose full-disk status is unknown. Brokers before Janus 0.3.0 do not
-        // report that they are shutting down for a full disk, so only the controllers' metadata
-        // shows it. A missing broker epoch means that this metadata could not be read.
-        let unreported = ids(&|it| {
-            it.state == BrokerState::Running
-                && it.epoch.is_none()
-                && self
-                    .storage(it)
-                    .is_some_and(|it| it.strays.is_some() && it.is_stopping.is_none())
-        });
-        if !unreported.is_empty() {
-            let summary = format!(
-                "{} not checked for full disks",
-                count_with_verb(unreported.len(), "broker")
-            );
-            self.add_skipped_check(
-                Subject::Brokers,
-                summary,
-                "before Janus 0.3.0, that needs --secret-file",
-            );
-        }
         let unasked = ids(&|it| {
             it.state == BrokerState::Running
                 && matches!(it.contact, Reachability::Unknown | Reachability::Rejected)
@@ -206,23 +185,13 @@ impl Rules<'_> {
                 let what = format!("cannot use {}", directory.display());
                 self.add_storage_finding(Degraded, broker, kinds::LOG_DIRECTORY_FAILED, &what);
             }
-            for (kind, names, what, advice) in [
-                (
-                    kinds::LOG_DIRECTORY_FULL,
-                    &broker.full_directories,
-                    "has no space for writes in",
-                    kinds::LOG_DIRECTORY_FULL.remedy,
-                ),
-                (
-                    kinds::CORRUPT_DATA,
-                    &broker.corrupt_replicas,
-                    "cannot repair corrupt records of",
-                    "search its log for `cannot repair`",
-                ),
+            for (kind, names, what) in [
+                (kinds::LOG_DIRECTORY_FULL, &broker.full_directories, "has no space for writes in"),
+                (kinds::CORRUPT_DATA, &broker.corrupt_replicas, "cannot repair corrupt records of"),
             ] {
                 if !names.is_empty() {
                     let what = format!("{what} {}", abbreviated_list(names));
-                    self.add_storage_finding(Degraded, broker, kind, &what).set_advice(advice);
+                    self.add_storage_finding(Degraded, broker, kind, &what);
                 }
             }
             if let Some((free, all)) = broker.free_bytes.zip(broker.disk_bytes)
@@ -245,31 +214,29 @@ impl Rules<'_> {
     }
 
     fn check_halted_offline_and_stray_logs(&mut self, broker: &BrokerStatus) {
-        let advice = "see `janus strays list`";
         let (halted, offline) = (&broker.halted_replicas, &broker.offline_replicas);
         if !halted.is_empty() {
             let what = format!("stopped replicating {}", abbreviated_list(halted));
             self.add_storage_finding(Failing, broker, kinds::FOLLOWER_HALTED, &what)
-                .set_detail("the leader lacks committed records")
-                .set_advice(advice);
+                .set_detail("the leader lacks committed records");
         }
         // Report offline replicas as `Failing`, because a replica stays offline only while it is,
         // or may become, the partition's leader.
         if !offline.is_empty() {
             let what = format!("has no usable log of {}", abbreviated_list(offline));
-            self.add_storage_finding(Failing, broker, kinds::REPLICA_OFFLINE, &what)
-                .set_advice(advice);
+            self.add_storage_finding(Failing, broker, kinds::REPLICA_OFFLINE, &what);
         }
         if let Some(count @ 1..) = broker.strays {
             let summary =
                 format!("broker {} keeps {}", broker.id, plain_count_with_noun(count, "stray log"));
-            self.add_finding(Healthy, Subject::Disks, summary).set_advice(advice).servers =
-                vec![broker.id];
+            self.add_finding(Healthy, Subject::Disks, summary)
+                .set_advice("see `janus strays list`")
+                .servers = vec![broker.id];
         }
     }
 
-    /// Adds a finding from the fields that brokers of every release report. If the broker also
-    /// reports a condition of `kind`, [`Self::report_conditions`] merges it into this finding.
+    /// Adds a finding that names the affected directories or partitions, which a condition does
+    /// not. [`Self::report_conditions`] adds the detail and the remedy of the condition of `kind`.
     fn add_storage_finding(
         &mut self,
         severity: Health,

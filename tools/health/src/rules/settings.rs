@@ -74,7 +74,7 @@ impl Rules<'_> {
             ),
             (
                 Vec::from_iter(controllers.map(|it| ServerId::controller(it.id))),
-                "that needs --secret-file, and Janus 0.3.0 or later",
+                "that needs --secret-file",
             ),
         ];
         let describe = |(servers, detail): (Vec<ServerId>, &str)| SkippedCheck {

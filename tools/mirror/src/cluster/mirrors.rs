@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use kafka::ErrorCode;
-use kafka::messages::ApiVersionsRequest;
 use metadata::Mirror;
 use metadata::control::MirrorChange;
-use metadata::features::{JANUS_VERSION, RELEASE_0_5};
 use mirror_protocol::{
     Append, Failure, Inspection, LogPosition, MirrorRequest, MirrorResponse, NewTopic, Outcome,
     Probe, Truncation,
@@ -14,7 +12,7 @@ use mirror_protocol::{
 use tier_protocol::{TierRequest, TierResponse, TierStatus};
 
 use super::{Cluster, Located};
-use crate::error::{MirrorError, Result, check};
+use crate::error::{MirrorError, Result};
 
 /// The maximum number of topics in one JanusMirror request.
 const TOPICS_PER_REQUEST: usize = 64;
@@ -30,23 +28,8 @@ impl Cluster {
         }
     }
 
-    async fn is_at_level_6(&self) -> Result<bool> {
-        let request = ApiVersionsRequest {
-            client_software_name: "janus".into(),
-            client_software_version: env!("CARGO_PKG_VERSION").into(),
-            ..Default::default()
-        };
-        let versions = self.ask_any(&request).await?;
-        check(self.side, "read the feature levels", versions.error_code)?;
-        let mut features = versions.finalized_features.iter();
-        Ok(features.any(|it| it.name == JANUS_VERSION && it.max_version_level >= RELEASE_0_5))
-    }
-
     /// The tiers of all partitions, as one broker knows them.
     pub(crate) async fn tiers(&self) -> Result<Vec<TierStatus>> {
-        if !self.is_at_level_6().await? {
-            return Ok(Vec::new());
-        }
         match self.ask_any(&TierRequest::Status).await? {
             TierResponse::Status(report) => Ok(report.tiers),
             TierResponse::Failed { error_code, message } => {
@@ -59,9 +42,6 @@ impl Cluster {
 
     /// The promoted topics of a mirror that were deleted or taken over since.
     pub(crate) async fn former_mirrors(&self, name: &str) -> Result<Vec<Mirror>> {
-        if !self.is_at_level_6().await? {
-            return Ok(Vec::new());
-        }
         match self.ask_any(&MirrorRequest::ListFormer(name.into())).await? {
             MirrorResponse::Listed(mirrors) => Ok(mirrors),
             other => Err(self.unexpected("list the mirrors", other)),

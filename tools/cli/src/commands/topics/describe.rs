@@ -129,7 +129,7 @@ impl Describe {
         let mut client = common.connect().await?;
         let names = self.name.map(|name| vec![name]);
         let metadata = client.metadata(names.as_deref()).await?;
-        let (disks, lost) = tokio::join!(client.disks_by_broker(), client.offline_replicas());
+        let disks = client.disks_by_broker().await;
         let mut topics = Vec::new();
         for topic in &metadata.topics {
             let name = topic.name.as_deref().unwrap_or_default();
@@ -141,14 +141,6 @@ impl Describe {
             for it in &mut description.partitions {
                 if it.state == PartitionHealth::UnderReplicated && it.isr.len() < minimum {
                     it.state = PartitionHealth::UnderMinIsr;
-                }
-                // Show a partition as offline if its leader has lost the log, which is possible
-                // while the `janus.version` feature level is below 4.
-                let has_no_log = |id: &i32| lost.contains(&(*id, name.to_owned(), it.partition));
-                if let Some(leader) = it.leader.filter(has_no_log) {
-                    it.state = PartitionHealth::Offline;
-                    it.offline_replicas.retain(|id| *id != leader);
-                    it.offline_replicas.push(leader);
                 }
                 let disk = it.leader.and_then(|leader| disks.get(&leader));
                 let size = disk.and_then(|it_| it_.replicas.get(&(name.to_owned(), it.partition)));

@@ -7,7 +7,6 @@ use admin_client::placement::Placement;
 use admin_client::{Client, ElectionResults, Origin, ReplicaLayout, placement};
 use anyhow::{Result, bail};
 use clap::Args;
-use metadata::features::RELEASE_0_4;
 use serde::Serialize;
 use serde_json::json;
 use util::UsageError;
@@ -204,7 +203,7 @@ impl Move {
         if !self.dry_run {
             let progress = output.start_spinner("reassigning");
             client.wait_policy = common.wait_policy(&progress);
-            if origin == Origin::User && client.janus_version().await? >= Some(RELEASE_0_4) {
+            if origin == Origin::User && client.is_janus() {
                 // The partitions that are already on these brokers become explicit too.
                 let moving: BTreeSet<_> = moves.iter().map(Placement::name).collect();
                 let mut staying = layout.partitions.clone();
