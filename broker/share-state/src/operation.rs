@@ -42,8 +42,6 @@ pub enum Operation {
     /// Reads the state for the partition's leader, and fences all earlier leaders.
     Read {
         leader_epoch: i32,
-        /// The generation of the last metadata recovery. It fences only at a coordinator of 0.4.0.
-        recovered_generation: i64,
         /// The latest epochs of the leader's log, followed by its end offset with the highest epoch.
         epoch_starts: Vec<EpochStart>,
         /// The leader epoch of the partition's last unclean election, or -1.

@@ -13,8 +13,9 @@ const SNAPSHOT: i16 = 0;
 const UPDATE: i16 = 1;
 /// The leader epoch of a state that no leader has read since it was initialized.
 pub(crate) const NO_LEADER: i32 = -1;
-/// The recovered generation of a state that no Janus leader has read.
-pub(crate) const NO_GENERATION: i64 = -1;
+/// The `RecoveredGeneration` of a state that no Janus leader has read. Its other values all mean
+/// that one has.
+const NO_GENERATION: i64 = -1;
 
 /// Why a record cannot be replayed: it is corrupt, or a newer version wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -33,7 +34,8 @@ pub(crate) struct Snapshot {
     pub(crate) snapshot_epoch: i32,
     pub(crate) state_epoch: i32,
     pub(crate) leader_epoch: i32,
-    pub(crate) recovered_generation: i64,
+    /// Whether a Janus leader has compared the offsets with its log.
+    pub(crate) is_compared: bool,
     /// The latest epochs in the log of the leader that has read the state.
     pub(crate) epoch_starts: Vec<EpochStart>,
     pub(crate) created_ms: i64,
@@ -56,7 +58,7 @@ impl Snapshot {
             snapshot_epoch: 0,
             state_epoch,
             leader_epoch: NO_LEADER,
-            recovered_generation: NO_GENERATION,
+            is_compared: false,
             epoch_starts: Vec::new(),
             created_ms,
             state: StoredState::starting_at(start_offset),
@@ -66,7 +68,7 @@ impl Snapshot {
     /// The leader epoch in which the offsets were compared with the log. Kafka stores leader epoch 0
     /// with a reset, so its epochs say nothing about the offsets.
     pub(crate) fn compared_epoch(&self) -> Option<i32> {
-        (self.recovered_generation != NO_GENERATION).then_some(self.leader_epoch)
+        self.is_compared.then_some(self.leader_epoch)
     }
 }
 
@@ -92,7 +94,7 @@ pub(crate) fn encode(key: &SharePartitionKey, snapshot: Option<&Snapshot>, now_m
         delivery_complete_count: it.state.finished_count(),
         create_timestamp: it.created_ms,
         write_timestamp: now_ms,
-        recovered_generation: it.recovered_generation,
+        recovered_generation: if it.is_compared { 0 } else { NO_GENERATION },
         epoch_starts: Vec::from_iter(it.epoch_starts.iter().map(|it| share_snapshot::EpochStart {
             leader_epoch: it.leader_epoch,
             start_offset: it.start_offset,
@@ -128,7 +130,7 @@ pub(crate) fn decode(
                     snapshot_epoch: it.snapshot_epoch,
                     state_epoch: it.state_epoch,
                     leader_epoch: it.leader_epoch,
-                    recovered_generation: it.recovered_generation,
+                    is_compared: it.recovered_generation != NO_GENERATION,
                     epoch_starts: epoch_starts.collect(),
                     created_ms: it.create_timestamp,
                     state,

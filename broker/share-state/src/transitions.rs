@@ -47,21 +47,13 @@ pub(crate) fn apply(
             }
         }
         (Operation::Invalid, _) | (_, None) => return Err(ErrorCode::InvalidRequest),
-        (
-            &Operation::Read {
-                leader_epoch,
-                recovered_generation,
-                ref epoch_starts,
-                unclean_epoch,
-            },
-            Some(it),
-        ) => {
+        (&Operation::Read { leader_epoch, ref epoch_starts, unclean_epoch }, Some(it)) => {
             if leader_epoch < it.leader_epoch {
                 return Err(ErrorCode::FencedLeaderEpoch);
             }
             if Some(leader_epoch) > it.compared_epoch() {
                 it.state.truncate(surviving_end_offset(it, epoch_starts, unclean_epoch));
-                (it.recovered_generation, it.leader_epoch) = (recovered_generation, leader_epoch);
+                (it.is_compared, it.leader_epoch) = (true, leader_epoch);
                 it.epoch_starts = latest_epochs(epoch_starts);
             }
         }

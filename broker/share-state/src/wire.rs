@@ -150,13 +150,7 @@ impl Payload<Operation> for initialize::PartitionData {
 
 impl Payload<Operation> for read::PartitionData {
     fn from_value(operation: &Operation) -> Self {
-        let &Operation::Read {
-            leader_epoch,
-            recovered_generation,
-            ref epoch_starts,
-            unclean_epoch,
-        } = operation
-        else {
+        let &Operation::Read { leader_epoch, ref epoch_starts, unclean_epoch } = operation else {
             unreachable!("{operation:?} is not a read")
         };
         let epoch_starts = epoch_starts.iter().map(|it| read::EpochStart {
@@ -164,20 +158,18 @@ impl Payload<Operation> for read::PartitionData {
             start_offset: it.start_offset,
         });
         let epoch_starts = epoch_starts.collect();
-        Self { leader_epoch, recovered_generation, epoch_starts, unclean_epoch, ..Self::default() }
+        Self { leader_epoch, epoch_starts, unclean_epoch, ..Self::default() }
     }
 
     fn to_value(&self) -> Operation {
-        let Self { leader_epoch, recovered_generation, unclean_epoch, .. } = *self;
+        let Self { leader_epoch, unclean_epoch, .. } = *self;
         let epoch_starts =
             Vec::from_iter(self.epoch_starts.iter().map(|it| EpochStart {
                 leader_epoch: it.leader_epoch,
                 start_offset: it.start_offset,
             }));
         match leader_epoch >= 0 && epoch_starts.iter().all(|it| it.start_offset >= 0) {
-            true => {
-                Operation::Read { leader_epoch, recovered_generation, epoch_starts, unclean_epoch }
-            }
+            true => Operation::Read { leader_epoch, epoch_starts, unclean_epoch },
             false => Operation::Invalid,
         }
     }

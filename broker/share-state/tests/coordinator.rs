@@ -107,7 +107,7 @@ fn read(leader_epoch: i32) -> Operation {
 fn read_with_log(leader_epoch: i32, unclean_epoch: i32, starts: &[(i32, i64)]) -> Operation {
     let starts = starts.iter().map(|it| EpochStart { leader_epoch: it.0, start_offset: it.1 });
     let epoch_starts = starts.collect();
-    Operation::Read { leader_epoch, recovered_generation: 0, epoch_starts, unclean_epoch }
+    Operation::Read { leader_epoch, epoch_starts, unclean_epoch }
 }
 
 /// A state in which the offset after the start offset is acknowledged.
@@ -198,11 +198,7 @@ fn many_leader_epochs_do_not_hide_that_a_returning_leader_has_other_records() {
 fn the_generation_of_a_recovery_fences_no_leader() {
     let mut it = Harness::new();
     let (epoch_starts, unclean_epoch) = (Vec::new(), -1);
-    it.call(
-        0,
-        Operation::Read { leader_epoch: 5, recovered_generation: 2, epoch_starts, unclean_epoch },
-    )
-    .unwrap();
+    it.call(0, Operation::Read { leader_epoch: 5, epoch_starts, unclean_epoch }).unwrap();
     it.call(0, read(6)).unwrap();
     it.call(0, write(1, 6, 5)).unwrap();
 }

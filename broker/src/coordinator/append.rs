@@ -133,8 +133,8 @@ fn build(builder: &BatchBuilder) -> Result<Bytes, WriteError> {
 /// because the log would convert the batch to it anyway. Otherwise uses zstd, whose large window
 /// finds the repetition among group members' subscriptions.
 fn codec_for_oversized_batch(config: &LogConfig, bytes: usize) -> Codec {
-    // Do not compress a batch larger than `DECOMPRESSED_BYTES`, because a broker on Janus 0.2.0
-    // would skip it when loading the partition.
+    // Do not compress a batch larger than `DECOMPRESSED_BYTES`, because the log may reject it as a
+    // decompression bomb.
     if bytes > DECOMPRESSED_BYTES { Codec::None } else { config.compression.unwrap_or(Codec::Zstd) }
 }
 

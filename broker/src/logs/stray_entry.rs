@@ -32,7 +32,8 @@ pub struct StrayEntry {
     /// If this entry holds only the records removed by a truncation, the leader epoch of the record
     /// just before them. `None` for a whole log.
     pub(super) previous_epoch: Option<i32>,
-    /// Keeps a release before 0.4.0 from deleting the log without a verification.
+    /// Unused, but after a rollback, 0.5.0 cannot read a description without it.
+    #[serde(default)]
     is_held: bool,
     /// When the records were displaced. `None` if an earlier release or an operator did that.
     #[serde(default)]

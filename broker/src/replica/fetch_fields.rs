@@ -11,8 +11,6 @@
 //! | Response | `SnapshotId.EndOffset` | How far all replicas, or a repair's copy, are compacted | -1 |
 //! | Response | `AbortedTransactions` | One entry of producer -1, with the sender's purged offset | None |
 //! | Response | `CurrentLeader`, without an error | The follower has the leader's whole log | Epoch -1 |
-//!
-//! An older release sends the values of the last column. All of its deletions thus count as ordered.
 
 use kafka::messages::fetch::{AbortedTransaction, FetchPartition, LeaderIdAndEpoch, PartitionData};
 

@@ -242,8 +242,7 @@ fn read_operation(led: &LedPartition, leader_epoch: i32) -> Result<Option<Operat
         found => found?,
     };
     let unclean_epoch = led.replica.unclean_epoch().unwrap_or(-1);
-    let recovered_generation = led.services.image().recovered_generation().into();
-    Ok(Some(Operation::Read { leader_epoch, recovered_generation, epoch_starts, unclean_epoch }))
+    Ok(Some(Operation::Read { leader_epoch, epoch_starts, unclean_epoch }))
 }
 
 /// Applies `share.auto.offset.reset`.

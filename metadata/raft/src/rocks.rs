@@ -300,8 +300,8 @@ fn pin_file_formats(options: &mut Options, table: &mut BlockBasedOptions) {
 fn open_error(path: &Path, error: rocksdb::Error) -> OpenError {
     let message = error.to_string();
     match error.kind() {
-        // These messages mean that RocksDB's own lock file is held. The holder is an older Janus
-        // release, or an open database whose directory was removed and recreated.
+        // These messages mean that RocksDB's own lock file is held. The holder is an open database
+        // whose directory was removed and recreated.
         rocksdb::ErrorKind::IOError
             if message.contains("lock hold by current process")
                 || message.contains("While lock file") =>

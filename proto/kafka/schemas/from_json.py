@@ -64,7 +64,7 @@ JANUS_FIELDS = {
         "      KeepsState: bool 0+ tag=100 default=false",
     ],
     ("ReadShareGroupStateRequest", "      LeaderEpoch: int32 0+"): [
-        "      RecoveredGeneration: int64 0+ tag=100 default=0",
+        # Brokers of 0.5.0 send tag 100. Do not reuse it.
         "      EpochStarts: []EpochStart 0+ tag=101",
         "        LeaderEpoch: int32 0+",
         "        StartOffset: int64 0+",

@@ -134,7 +134,6 @@ impl CopyFinder<'_> {
         }
     }
 
-    /// An older release closes the connection, so the records stay until it is upgraded.
     async fn ask_peer(&mut self, broker: BrokerId, request: VerifyRequest) -> Option<Verdict> {
         let scans = request.from_offset < request.end_offset;
         let limit = if scans { SCAN_TIMEOUT } else { COMPARE_TIMEOUT };
