@@ -65,7 +65,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     ),
     ("admin-client", "config connection kafka planner records strays"),
     ("health", "admin-client config grpc kafka metadata strays"),
-    ("deployment", "admin-client config health startup"),
+    ("deployment", "admin-client config health metadata startup"),
     ("local-cluster", "admin-client config deployment fault-injection grpc health kafka metadata"),
     (
         "adopt",

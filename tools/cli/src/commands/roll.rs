@@ -4,8 +4,9 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use deployment::apply::insert_host;
+use deployment::apply::{check_finalized_level, insert_host};
 use health::{ControllerRole, ServerId, Status};
+use metadata::features::JANUS_VERSION;
 use serde::Serialize;
 use serde_json::json;
 use util::UsageError;
@@ -58,6 +59,12 @@ impl Roll {
             Restarts::new(common, common.wait_policy(&progress), self.allow_downtime)?;
         let status = restarts.probe.status().await?;
         let mut steps = self.plan(&status)?;
+        // The restarts may start the programs of this release.
+        let level = match &status.features {
+            Some(features) => features.finalized.get(JANUS_VERSION).copied(),
+            None => common.connect().await?.janus_version().await?,
+        };
+        level.map_or(Ok(()), check_finalized_level)?;
         // Check every server up front, so that the rolling restart does not fail halfway.
         for step in &steps {
             restarts.check_redundancy(step.server).await?;

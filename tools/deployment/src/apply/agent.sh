@@ -63,7 +63,7 @@ is_outdated() {
 
 # Prints what is installed and what runs.
 do_inspect() {
-    local file role
+    local file role version
     [ -d /run/systemd/system ] || fail 'systemd is not running'
     for file in /etc/janus/{cluster-id,host,ca.pem,broker.properties,controller.properties} /etc/zookeeper/zoo.cfg; do
         [ ! -e "$file" ] || echo "text ${file##*/} .$(base64 -w 0 "$file")"
@@ -82,6 +82,7 @@ do_inspect() {
     for file in "$previous"/*; do
         [ ! -d "$file" ] || echo "unconfirmed ${file##*/}"
     done
+    if version=$(janus --version 2>/dev/null); then echo "version $version"; fi
     # The package that was installed last, unless its programs have been replaced since.
     if [ -e $home/package ] && tail -n +2 $home/package | sha256sum --check --status 2>/dev/null; then
         echo "package $(head -n 1 $home/package)"

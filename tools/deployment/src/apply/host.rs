@@ -44,6 +44,8 @@ pub struct HostState {
     pub(super) unconfirmed: BTreeSet<Part>,
     /// The checksum of the package that was installed last.
     installed_package: Option<String>,
+    /// What `--version` prints for the installed programs.
+    pub(super) version: Option<String>,
     /// The version of the deployment's package, if the host has other programs.
     pub(super) new_version: Option<String>,
     pub(super) changed_files: Vec<ChangedFile>,
@@ -138,6 +140,7 @@ impl HostState {
             match (word, Part::parse(first)) {
                 ("text", _) => self.texts.extend(decode(more).map(|it| (first.to_owned(), it))),
                 ("package", _) => self.installed_package = Some(rest.into()),
+                ("version", _) => self.version = Some(rest.into()),
                 ("format", _) => self.new_disks.push(rest.into()),
                 ("unconfirmed", Some(part)) => drop(self.unconfirmed.insert(part)),
                 ("file", Some(part)) => {

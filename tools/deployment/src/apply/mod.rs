@@ -20,6 +20,7 @@ mod remote;
 mod step;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 mod wanted;
 
 pub use cluster::ClusterState;
@@ -27,4 +28,5 @@ pub use host::{Consent, HostConnection, HostState, Part};
 pub use plan::{HostChanges, Plan, Refusal};
 pub use remote::{DEFAULT_REMOTE_COMMAND, RemoteError, insert_host};
 pub use step::{Server, Step};
+pub use upgrade::{UpgradeRefusal, check_finalized_level};
 pub use wanted::Wanted;

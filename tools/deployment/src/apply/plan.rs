@@ -9,6 +9,7 @@ use util::words::list;
 use super::cluster::{ClusterState, Member};
 use super::host::{HostState, Part};
 use super::step::{Server, Step};
+use super::upgrade::{self, UpgradeRefusal};
 use super::wanted::{self, ROLES, Wanted, changed_keys, file_name, mode_of};
 use crate::new_ca::certificates;
 use crate::{CaStage, INSTALL_DIRECTORY};
@@ -67,6 +68,8 @@ pub enum Refusal {
     TrustDroppedEarly(String),
     #[error("the cluster has finalized janus.version {level}, which {version} cannot run")]
     PackageTooOld { level: i16, version: String },
+    #[error(transparent)]
+    Upgrade(#[from] UpgradeRefusal),
     #[error("servers are running, but the cluster does not respond to this machine")]
     ClusterUnreachable,
     #[error(
@@ -97,6 +100,7 @@ impl Plan {
         let mut planner = Planner { wanted, states, cluster, servers, plan: Self::default() };
         planner.check_mode()?;
         planner.check_versions()?;
+        planner.check_rolling_upgrade()?;
         match cluster {
             Some(cluster) if cluster.switching_to.is_some() => planner.plan_switch(),
             Some(cluster) => planner.plan_running_cluster(cluster)?,
@@ -144,13 +148,36 @@ impl Planner<'_> {
     fn check_versions(&self) -> Result<(), Refusal> {
         let level = self.cluster.map_or(0, |it| it.level);
         for version in self.states.values().filter_map(|it| it.new_version.as_ref()) {
-            // As in "janus 0.4.0 (build 23cda0a8, janus.version 1-5)".
-            let highest = version.trim_end_matches(')').rsplit(['-', ' ']).next();
-            if highest.and_then(|it| it.parse::<i16>().ok()).is_some_and(|it| it < level) {
+            if *upgrade::supported_levels(version).end() < level {
                 return Err(Refusal::PackageTooOld { level, version: version.clone() });
             }
         }
         Ok(())
+    }
+
+    /// Checks that new programs can join the servers that run. If all are stopped, the new ones
+    /// migrate the data of any release.
+    fn check_rolling_upgrade(&self) -> Result<(), UpgradeRefusal> {
+        let is_upgraded = |server: &Server| {
+            let state = &self.states[&server.host];
+            // The operator may have installed the programs by hand.
+            let is_outdated = state.units.get(&server.role()).is_some_and(|it| it.is_outdated);
+            let next =
+                state.new_version.as_ref().or(state.version.as_ref().filter(|_| is_outdated));
+            server.role() != Role::ZooKeeper
+                && next.is_some_and(|it| upgrade::needs_finalized_cluster(it))
+        };
+        if !self.servers.iter().any(is_upgraded) {
+            return Ok(());
+        }
+        for (host, state) in self.states {
+            if let Some(version) = &state.version
+                && (state.is_running(Role::Broker) || state.is_running(Role::Controller))
+            {
+                upgrade::check_running_release(host, version)?;
+            }
+        }
+        self.cluster.map_or(Ok(()), |it| upgrade::check_finalized_level(it.level))
     }
 
     /// Plans what can make a cluster respond: new certificates, and servers that do not run.

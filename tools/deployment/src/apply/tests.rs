@@ -24,6 +24,10 @@ const COMPARED: [(Part, &str); 6] = [
     (Part::Server(Role::Broker), "broker.properties"),
 ];
 
+const RELEASE_0_4: &str = "janus 0.4.0 (build x, janus.version 1-5)";
+const RELEASE_0_5: &str = "janus 0.5.0 (build 1-2, janus.version 1-6)";
+const RELEASE_0_6: &str = "janus 0.6.0 (build y, janus.version 6-7)";
+
 /// A secured deployment on the hosts a, b and c, and a cluster that runs it.
 struct World {
     directory: TempDir,
@@ -74,6 +78,16 @@ impl World {
             level,
             members,
         });
+        world
+    }
+
+    /// A cluster at `level` whose hosts have the programs `installed`, and are offered `package`.
+    fn upgrading(mode: Mode, installed: &str, level: i16, package: &str) -> Self {
+        let mut world = Self::running(mode);
+        world.cluster().level = level;
+        for it in world.hosts.values_mut() {
+            (it.version, it.new_version) = (Some(installed.into()), Some(package.into()));
+        }
         world
     }
 
@@ -298,20 +312,71 @@ fn a_switch_that_the_directory_did_not_ask_for_is_not_undone() {
 
 #[test]
 fn a_package_is_installed_host_by_host_unless_it_is_too_old() {
-    let mut world = World::running(Mode::Raft);
-    let mut offer = |version: &str| {
-        world.hosts.values_mut().for_each(|it| it.new_version = Some(version.into()));
-        world.try_plan()
+    for (installed, package) in [(RELEASE_0_5, RELEASE_0_6), (RELEASE_0_6, RELEASE_0_5)] {
+        let steps = World::upgrading(Mode::Raft, installed, 6, package).try_plan().unwrap().steps;
+        assert!(
+            steps.len() == 12 && matches!(&steps[3], Step::Package { host, .. } if host == "c"),
+            "{steps:?}"
+        );
+    }
+    let rollback = World::upgrading(Mode::Raft, RELEASE_0_6, 7, RELEASE_0_5).try_plan();
+    assert!(matches!(rollback, Err(Refusal::PackageTooOld { level: 7, .. })), "{rollback:?}");
+}
+
+#[test]
+fn a_rolling_upgrade_needs_a_finalized_cluster() {
+    let mut world = World::upgrading(Mode::Raft, RELEASE_0_5, 5, RELEASE_0_6);
+    let is_refused = |world: &World| {
+        matches!(world.try_plan(), Err(Refusal::Upgrade(UpgradeRefusal::NotFinalized { level: 5 })))
     };
-    let steps = offer("janus 0.5.0 (build 1-2, janus.version 1-6)").unwrap().steps;
-    assert!(
-        steps.len() == 12 && matches!(&steps[3], Step::Package { host, .. } if host == "c"),
-        "{steps:?}"
-    );
-    assert!(matches!(
-        offer("janus 0.4.0 (build x, janus.version 1-5)"),
-        Err(Refusal::PackageTooOld { .. })
-    ));
+    assert!(is_refused(&world));
+    assert!(world.refusal().contains("run `janus features finalize`"));
+    // The new programs were installed by hand, but the old ones still run.
+    for it in world.hosts.values_mut() {
+        it.version = it.new_version.take();
+    }
+    world.host("b").units.get_mut(&Role::Broker).unwrap().is_outdated = true;
+    assert!(is_refused(&world));
+}
+
+#[test]
+fn a_rolling_upgrade_spans_one_release() {
+    for installed in [RELEASE_0_4, "janus 0.1.0"] {
+        let mut world = World::upgrading(Mode::Raft, installed, 1, RELEASE_0_6);
+        let expected = UpgradeRefusal::OlderRelease { host: "a".into(), version: installed.into() };
+        assert!(matches!(world.try_plan(), Err(Refusal::Upgrade(it)) if it == expected));
+        assert!(world.refusal().contains("upgrading.md#migrating-older-data"));
+        // One running server is enough, even if the cluster does not respond.
+        world.cluster = None;
+        world
+            .hosts
+            .values_mut()
+            .flat_map(|it| it.units.values_mut())
+            .for_each(|it| it.is_running = false);
+        world.host("a").units.get_mut(&Role::Controller).unwrap().is_running = true;
+        assert!(matches!(world.try_plan(), Err(Refusal::Upgrade(it)) if it == expected));
+    }
+    assert_eq!(World::upgrading(Mode::Raft, RELEASE_0_4, 5, RELEASE_0_5).steps().len(), 12);
+}
+
+#[test]
+fn a_stopped_cluster_is_upgraded_from_any_release() {
+    for mode in [Mode::Raft, Mode::ZooKeeper] {
+        let mut world = World::upgrading(mode, RELEASE_0_4, 5, RELEASE_0_6);
+        let cluster = world.cluster.take();
+        let units = world.hosts.values_mut().flat_map(|it| &mut it.units);
+        units.for_each(|(role, it)| it.is_running = *role == Role::ZooKeeper);
+        let steps = world.try_plan().unwrap().steps;
+        assert!(steps[..3].iter().all(|it| matches!(it, Step::Package { .. })), "{steps:?}");
+        assert!(matches!(&steps[3..], [Step::Start(all), Step::AwaitCluster] if all.len() == 6));
+        // The run goes on when the cluster responds, although it is not finalized.
+        for it in world.hosts.values_mut() {
+            it.version = it.new_version.take();
+            it.units.values_mut().for_each(|it| it.is_running = true);
+        }
+        world.cluster = cluster;
+        assert_eq!(world.steps(), [""; 0]);
+    }
 }
 
 #[test]
@@ -387,8 +452,10 @@ fn a_report_of_the_agent_is_read() {
     let mut state = HostState::default();
     state.read_report(
         "text cluster-id .eAo=\ninstalled broker\nrunning broker\ninstalled controller\nunconfirmed keys\n\
-         file broker broker.properties /etc/janus/broker.properties\nformat /disk 2\noutdated copies\nnoise\n",
+         file broker broker.properties /etc/janus/broker.properties\nformat /disk 2\noutdated copies\nnoise\n\
+         version janus 0.1.0\n",
     );
+    assert_eq!(state.version.as_deref(), Some("janus 0.1.0"));
     assert_eq!(state.text("cluster-id"), Some("x"));
     assert_eq!(
         ROLES.map(|it| (state.is_installed(it), state.is_running(it))),
