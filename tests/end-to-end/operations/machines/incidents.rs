@@ -259,10 +259,8 @@ fn soak_lost_store_without_a_copy() {
             (runbook_steps(RECOVERY, "If no copy is left"), lockout_runbook_steps());
         operator.run_steps(&runbook_steps(RECOVERY, "Lost store")[..3], &[ALL, ALL]);
         operator.run_steps(&from_logs[..2], &[]);
-        operator.run_steps(&locked_out[1..4], &[&[1], &[1]]);
-        operator.run_steps(&from_logs[2..3], &[]);
-        operator.run_steps(&locked_out[4..], &[&[1]]);
-        operator.run_steps(&from_logs[3..], &[]);
+        operator.run_steps(&locked_out[1..], &[&[1], &[1], &[1]]);
+        operator.run_steps(&from_logs[2..], &[]);
         operator.produce_and_verify();
     });
 }
