@@ -4,11 +4,8 @@
 SOAK ?= $(HOME)/.cache/janus/soak
 SEEDS ?= 10000
 # The commit of the latest release, from which the rolling upgrade starts, and whose servers the latest level locks out.
-RELEASED = 23cda0a8
+RELEASED = 7907d664
 export JANUS_RELEASED_BIN_DIR ?= $(HOME)/.cache/janus/release-$(RELEASED)
-# The last release with feature level 1, whose servers a finalized cluster must lock out: 0.1.0.
-LEVEL_1 = a5ebc50
-export JANUS_LEVEL_1_BIN_DIR ?= $(HOME)/.cache/janus/release-$(LEVEL_1)
 
 ##@ Run long tests
 
@@ -42,7 +39,6 @@ soak-tests: build-test-programs build-tests tools-test ## Run the slow tests; FI
 	go -C docs/examples/go mod download
 	$(call if-selected,test(lab::libraries::),$(MAKE) --no-print-directory tools-applications)
 	$(call if-selected,test(rolling_upgrade::),tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR))
-	$(call if-selected,test(soak_servers_of_level_1),tests/setup/release $(LEVEL_1) $(JANUS_LEVEL_1_BIN_DIR))
 	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'; status=$$?; \
 	    $(NEXTEST_SOAK) --no-tests pass --run-ignored only -E 'test(soak_) & $(SELECTED)' && exit $$status
 

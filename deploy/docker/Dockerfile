@@ -53,7 +53,7 @@ RUN mkdir -p /opt/kafka/bin /opt/bitnami/scripts/kafka /etc/kafka/docker \
 ARG JANUS_BUILD=unknown
 LABEL org.opencontainers.image.title=Janus \
       org.opencontainers.image.description="An event streaming cluster that speaks the Kafka protocol" \
-      org.opencontainers.image.version=0.5.0 \
+      org.opencontainers.image.version=0.6.0 \
       org.opencontainers.image.revision=$JANUS_BUILD
 ENV PATH=/opt/kafka/bin:$PATH
 USER janus
