@@ -1,5 +1,7 @@
 //! The current binaries start on data that earlier versions wrote, and lose none of it.
 
+mod level_6;
+
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -178,14 +180,23 @@ fn assert_mirror_continues(cluster: &Cluster) {
     assert_eq!(read(cluster, "copy.events", 0), numbered_lines(1, 120));
 }
 
-/// Checks everything that `tests/fixtures/create` wrote at level 5.
-fn assert_level_5_intact(cluster: &Cluster) {
+fn assert_level(cluster: &Cluster, level: i16) {
+    assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], level);
+}
+
+/// Checks what the fixtures of 0.4.0 and later have in common, and continues each workload.
+fn assert_contents_intact(cluster: &Cluster) {
     assert_data_intact_and_append(cluster);
-    assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 5);
     assert_security_and_transactions(cluster);
     assert_compacted_topics(cluster);
     assert_queue_continues(cluster);
     assert_mirror_continues(cluster);
+}
+
+/// Checks everything that `tests/fixtures/create` wrote at level 5.
+fn assert_level_5_intact(cluster: &Cluster) {
+    assert_contents_intact(cluster);
+    assert_level(cluster, 5);
 }
 
 #[test]
@@ -203,33 +214,40 @@ fn a_switched_cluster_at_level_5_starts_intact() {
     });
 }
 
+/// Replaces the data of all servers with the fixture's backup, and starts them.
+fn verify_and_restore_backup(cluster: &Cluster) {
+    let (data, backup) = (cluster.data_dir(), cluster.data_dir().join("backup"));
+    let verified = cluster.janus("backup --verify").argument(&backup).run_successfully();
+    assert!(verified.contains("is complete and intact"), "{verified}");
+
+    cluster.kill("all");
+    fs::remove_dir_all(data.join("zookeeper-1/data/version-2")).unwrap();
+    for machine in 1..=3 {
+        let mut restore = cluster.janus("restore --from").argument(&backup);
+        for (role, id) in [("broker", machine), ("controller", 100 + machine)] {
+            let server = data.join(format!("{role}-{id}"));
+            fs::remove_dir_all(server.join("data")).unwrap();
+            restore =
+                restore.argument(format!("--{role}")).argument(server.join("server.properties"));
+        }
+        restore.run_successfully();
+    }
+    cluster.janus("up --detach").run_successfully();
+    cluster.wait_until_in_sync();
+    assert_eq!(cluster.status()["mode"], cluster.mode.to_string());
+}
+
+fn resume_restored_mirror(cluster: &Cluster) {
+    assert_eq!(mirrored_topic(cluster)["reason"], "unverified");
+    mirror_command(cluster, "resume").split_args("--yes").run_successfully();
+    cluster.wait_for_metadata();
+}
+
 #[test]
 fn a_backup_of_release_0_4_0_is_verified_and_restored() {
     with_fixture_cluster("23cda0a8", |cluster| {
-        let (data, backup) = (cluster.data_dir(), cluster.data_dir().join("backup"));
-        let verified = cluster.janus("backup --verify").argument(&backup).run_successfully();
-        assert!(verified.contains("is complete and intact"), "{verified}");
-
-        cluster.kill("all");
-        fs::remove_dir_all(data.join("zookeeper-1/data/version-2")).unwrap();
-        for machine in 1..=3 {
-            let mut restore = cluster.janus("restore --from").argument(&backup);
-            for (role, id) in [("broker", machine), ("controller", 100 + machine)] {
-                let server = data.join(format!("{role}-{id}"));
-                fs::remove_dir_all(server.join("data")).unwrap();
-                restore = restore
-                    .argument(format!("--{role}"))
-                    .argument(server.join("server.properties"));
-            }
-            restore.run_successfully();
-        }
-        cluster.janus("up --detach").run_successfully();
-        cluster.wait_until_in_sync();
-        assert_eq!(cluster.status()["mode"], cluster.mode.to_string());
-
-        assert_eq!(mirrored_topic(cluster)["reason"], "unverified");
-        mirror_command(cluster, "resume").split_args("--yes").run_successfully();
-        cluster.wait_for_metadata();
+        verify_and_restore_backup(cluster);
+        resume_restored_mirror(cluster);
         assert_level_5_intact(cluster);
     });
 }

@@ -3,6 +3,8 @@
 use tests::Mode;
 use tests::manual::{read, root};
 
+use crate::sources::sources;
+
 /// The version and commit of each release, newest first.
 fn releases() -> Vec<(String, String)> {
     let page = read("docs/internals/releasing.md");
@@ -34,13 +36,14 @@ fn the_upgrade_tests_cover_every_release() {
     let releases = releases();
     let newest = format!("\nRELEASED = {}\n", releases[0].1);
     assert!(read("tests/soak.mk").contains(&newest), "tests/soak.mk lacks {newest:?}");
-    let tests = read("tests/end-to-end/upgrades/fixtures.rs");
+    let tests =
+        String::from_iter(sources("tests/end-to-end/upgrades/fixtures").map(|(_, text)| text));
     for (version, commit) in releases {
         for mode in Mode::ALL {
             let fixture = format!("tests/fixtures/{commit}-{mode}.tar.gz");
             assert!(root().join(&fixture).exists(), "{version} has no {fixture}");
         }
         let call = format!("with_fixture_cluster(\"{commit}\"");
-        assert!(tests.contains(&call), "fixtures.rs does not start the fixtures of {commit}");
+        assert!(tests.contains(&call), "no test starts the fixtures of {commit}");
     }
 }
