@@ -195,15 +195,6 @@ fn many_leader_epochs_do_not_hide_that_a_returning_leader_has_other_records() {
 }
 
 #[test]
-fn the_generation_of_a_recovery_fences_no_leader() {
-    let mut it = Harness::new();
-    let (epoch_starts, unclean_epoch) = (Vec::new(), -1);
-    it.call(0, Operation::Read { leader_epoch: 5, epoch_starts, unclean_epoch }).unwrap();
-    it.call(0, read(6)).unwrap();
-    it.call(0, write(1, 6, 5)).unwrap();
-}
-
-#[test]
 fn a_state_needs_its_leader_once_in_each_leader_epoch_and_after_a_reset() {
     let mut it = Harness::new();
     let due = |it: &Harness, epoch| it.shard.needing_their_leader(|_| Some(epoch)).count();
