@@ -1,7 +1,7 @@
 //! Draws the anomalies of an application, each with the requests that caused it.
 
 use application_history::Finding;
-use maud::{Markup, html};
+use maud::{Html, html};
 use util::words::capitalize;
 
 use super::charts::{Scale, bar, format_number, horizontal_line, plot_frame, svg_text};
@@ -15,7 +15,7 @@ const ROW: f64 = 14.0;
 const BAR: f64 = 8.0;
 
 /// Each anomaly comes with its caption and the faults of its run.
-pub(super) fn render_section(mut all: Vec<(String, &Finding, &[FaultSummary])>) -> Markup {
+pub(super) fn render_section(mut all: Vec<(String, &Finding, &[FaultSummary])>) -> Html {
     all.sort_by_key(|it| it.1.allowed);
     let body = html! {
         @for (caption, finding, faults) in all.iter().take(DRAWN_MAX) {
@@ -27,7 +27,7 @@ pub(super) fn render_section(mut all: Vec<(String, &Finding, &[FaultSummary])>) 
     html! { @if !all.is_empty() { (section("anomalies", "Anomalies", body)) } }
 }
 
-fn render_anomaly(finding: &Finding, faults: &[FaultSummary]) -> Markup {
+fn render_anomaly(finding: &Finding, faults: &[FaultSummary]) -> Html {
     let rows = Vec::from_iter((1..).zip(&finding.evidence).map(|(number, it)| -> Row {
         let what = html! { b { (it.who) } " " (it.what) };
         (
@@ -50,7 +50,7 @@ fn render_anomaly(finding: &Finding, faults: &[FaultSummary]) -> Markup {
 }
 
 /// A numbered row per request, over the time since the first fault.
-fn plot_evidence(finding: &Finding, faults: &[FaultSummary]) -> Markup {
+fn plot_evidence(finding: &Finding, faults: &[FaultSummary]) -> Html {
     let times = || finding.evidence.iter().flat_map(|it| [it.from_ms, it.to_ms]);
     let (from_ms, to_ms) = (times().fold(0.0, f64::min), times().fold(0.0, f64::max));
     let margin_ms = ((to_ms - from_ms) / 20.0).max(1.0);

@@ -6,7 +6,7 @@
 
 use std::fmt::Write;
 
-use maud::{Markup, Render, html};
+use maud::{Html, ToHtml, html};
 use util::words::with_thousands_separators;
 
 /// The space between a number and its unit.
@@ -108,34 +108,34 @@ pub(super) fn format_megabytes(value: f64) -> String {
     format!("{}{NO_BREAK}MB", with_thousands_separators(value.round() as u64))
 }
 
-pub(super) fn concat_markup(parts: impl IntoIterator<Item = Markup>) -> Markup {
+pub(super) fn concat_markup(parts: impl IntoIterator<Item = Html>) -> Html {
     html! { @for part in parts { (part) } }
 }
 
 /// An SVG text element at (`x`, `y`), shifted horizontally by `dx` pixels.
-pub(super) fn svg_text(x: &str, y: f64, content: impl Render, classes: &str, dx: i32) -> Markup {
+pub(super) fn svg_text(x: &str, y: f64, content: impl ToHtml, classes: &str, dx: i32) -> Html {
     let class = Some(classes).filter(|it| !it.is_empty());
     html! { text x=(x) y=(format_number(y, 1)) dx=[(dx != 0).then_some(dx)] class=[class] { (content) } }
 }
 
-pub(super) fn vertical_line(x: &str, from: f64, to: f64, classes: &str) -> Markup {
+pub(super) fn vertical_line(x: &str, from: f64, to: f64, classes: &str) -> Html {
     html! { line x1=(x) x2=(x) y1=(format_number(from, 1)) y2=(format_number(to, 1)) class=(classes) {} }
 }
 
-pub(super) fn horizontal_line(from: &str, to: &str, y: f64, classes: &str) -> Markup {
+pub(super) fn horizontal_line(from: &str, to: &str, y: f64, classes: &str) -> Html {
     html! { line x1=(from) x2=(to) y1=(format_number(y, 1)) y2=(format_number(y, 1)) class=(classes) {} }
 }
 
-fn tooltip(tip: &str) -> Markup {
+fn tooltip(tip: &str) -> Html {
     html! { @if !tip.is_empty() { title { (tip) } } }
 }
 
 /// Draws the plot marker of a system under test at (`x`, `y`), with the tooltip `tip`.
-pub(super) fn plot_marker(style: &str, x: &str, y: f64, classes: &str, tip: &str) -> Markup {
+pub(super) fn plot_marker(style: &str, x: &str, y: f64, classes: &str, tip: &str) -> Html {
     html! { use href={ "#" (style) } x=(x) y=(format_number(y, 1)) class=(classes) { (tooltip(tip)) } }
 }
 
-pub(super) fn bar(x: &str, width: &str, y: f64, height: f64, classes: &str, tip: &str) -> Markup {
+pub(super) fn bar(x: &str, width: &str, y: f64, height: f64, classes: &str, tip: &str) -> Html {
     let (y, height) = (format_number(y, 1), format_number(height, 1));
     html! { rect x=(x) width=(width) y=(y) height=(height) class=(classes) { (tooltip(tip)) } }
 }
@@ -151,11 +151,11 @@ pub(super) struct SystemPlotAttributes<'a> {
 /// bottom left`.
 pub(super) fn plot_frame(
     height: f64,
-    inner: Markup,
+    inner: Html,
     label: &str,
     padding: &str,
     of: Option<SystemPlotAttributes<'_>>,
-) -> Markup {
+) -> Html {
     let (class, series) = of.map(|it| (it.style, it.series)).unzip();
     html! {
         div.plot style={ "padding:" (padding) } {
@@ -167,7 +167,7 @@ pub(super) fn plot_frame(
 }
 
 /// Wraps paths in an SVG whose x range of 0 to 1000 stretches to the plot's width.
-pub(super) fn stretched_svg(height: f64, paths: Markup) -> Markup {
+pub(super) fn stretched_svg(height: f64, paths: Html) -> Html {
     let height = format_number(height, 1);
     html! {
         svg viewBox={ "0 0 1000 " (height) } width="100%" height=(height) preserveAspectRatio="none" { (paths) }
@@ -181,7 +181,7 @@ pub(super) fn line_series_paths(
     scale: Scale,
     height: f64,
     area: bool,
-) -> Markup {
+) -> Html {
     let (mut stroke, mut fill) = (String::new(), String::new());
     for part in points.split(|(_, y)| y.is_none()).filter(|part| !part.is_empty()) {
         let place = |(x, y): &(f64, Option<f64>)| {

@@ -2,7 +2,7 @@
 
 use critical_path::OutagePhase;
 use history::VerdictKind;
-use maud::{Markup, html};
+use maud::{Html, html};
 use util::text;
 
 use super::data::{RepeatSummary, Report};
@@ -130,14 +130,14 @@ pub(super) fn junit(parts: &[ExportedExperiment<'_>], untraced: &[String]) -> St
     })
 }
 
-fn junit_document(suites: Markup) -> String {
+fn junit_document(suites: Html) -> String {
     let document = html! { testsuites name="janus lab" { (suites) } };
     // Replace control characters, most of which XML cannot represent even as entities.
     let document = document.into_string().replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}");
     format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{}\n", text::escape_lines(&document))
 }
 
-fn test_suite(part: &ExportedExperiment<'_>) -> Markup {
+fn test_suite(part: &ExportedExperiment<'_>) -> Html {
     let report = part.report;
     let name = match part.point {
         Some((setting, value)) => format!("{} {setting}={value}", part.name),

@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 use critical_path::OutagePhase;
-use maud::{Markup, html};
+use maud::{Html, html};
 use util::words::with_thousands_separators;
 
 use super::charts::{
@@ -20,7 +20,7 @@ use crate::run::CriticalPath;
 const STRIP: f64 = 52.0;
 
 /// An axis below a plot.
-fn axis(scale: Scale, top: f64, height: f64) -> Markup {
+fn axis(scale: Scale, top: f64, height: f64) -> Html {
     let ticks = scale.ticks_ms();
     let middle = |index: usize| if ticks.len() > 4 && index % 2 == 1 { "m wide" } else { "m" };
     let tick = |(index, (value, label)): (usize, &(f64, String))| {
@@ -44,7 +44,7 @@ pub(super) fn needs_log_scale(systems: &[(&SystemReport, &[f64])]) -> bool {
 pub(super) fn plot_longest_stalls(
     systems: &[(&SystemReport, &[f64])],
     limit_ms: Option<u32>,
-) -> Markup {
+) -> Html {
     let values = || systems.iter().flat_map(|(_, gaps)| gaps.iter().copied());
     let longest = max_or_zero(&values().collect::<Vec<_>>()).max(1.0);
     let shortest = values().fold(f64::MAX, f64::min).max(1.0);
@@ -118,7 +118,7 @@ struct TimeSeriesLayout<'a> {
 }
 
 impl TimeSeriesLayout<'_> {
-    fn draw_chart_frame(&self, inner: Vec<Markup>, label: &str, series: &str) -> Markup {
+    fn draw_chart_frame(&self, inner: Vec<Html>, label: &str, series: &str) -> Html {
         let (scale, height) = (self.scale, STRIP);
         let until = self.repeat.until_s.unwrap_or(0.0).min(scale.to);
         let mut frame = vec![bar(
@@ -197,10 +197,7 @@ fn shared_time_axis(systems: &[(&SystemReport, &MedianRepeat)]) -> Scale {
 
 /// Plots acknowledged records per second, one chart per system. Records are counted at the time of
 /// their acknowledgement, so the chart shows the outage followed by a catch-up burst.
-pub(super) fn plot_throughput(
-    systems: &[(&SystemReport, &MedianRepeat)],
-    due_per_s: u32,
-) -> Markup {
+pub(super) fn plot_throughput(systems: &[(&SystemReport, &MedianRepeat)], due_per_s: u32) -> Html {
     let scale = shared_time_axis(systems);
     let rates = systems.iter().flat_map(|(_, repeat)| &repeat.timeline.acked_per_s);
     // Cap the y axis, because the burst after an outage would flatten the rest of the chart.
@@ -225,7 +222,7 @@ pub(super) fn plot_throughput(
 
 /// Plots the maximum write latency in each time bucket, one chart per system. Latency is measured
 /// from each record's scheduled send time.
-pub(super) fn plot_max_latency(systems: &[(&SystemReport, &MedianRepeat)]) -> Markup {
+pub(super) fn plot_max_latency(systems: &[(&SystemReport, &MedianRepeat)]) -> Html {
     let scale = shared_time_axis(systems);
     let longest = |repeat: &MedianRepeat| {
         repeat.timeline.latency_max_ms.iter().flatten().copied().fold(0.0, f64::max)
@@ -259,7 +256,7 @@ pub(super) fn plot_max_latency(systems: &[(&SystemReport, &MedianRepeat)]) -> Ma
 }
 
 /// Plots the acknowledgements around the fault as ticks, with one row per partition.
-pub(super) fn plot_acks_around_fault(system: &SystemReport, repeat: &MedianRepeat) -> Markup {
+pub(super) fn plot_acks_around_fault(system: &SystemReport, repeat: &MedianRepeat) -> Html {
     let close_up = &repeat.close_up;
     let scale = Scale::linear(close_up.from_ms, close_up.to_ms);
     let (mut strokes, mut over, mut y) = (String::new(), Vec::new(), 24.0);
@@ -289,7 +286,7 @@ pub(super) fn plot_acks_around_fault(system: &SystemReport, repeat: &MedianRepea
             svg_text(&x, height + 16.0, label, "m", 0),
         ])
     });
-    let mut inner: Vec<Markup> = ticks.collect();
+    let mut inner: Vec<Html> = ticks.collect();
     inner.push(vertical_line(&scale.position_percent(0.0), 2.0, height, "fault"));
     inner.push(svg_text(&scale.position_percent(0.0), 8.0, "fault", "ink", 6));
     inner.push(stretched_svg(height, html! { path.ticks d=(strokes) {} }));
@@ -307,7 +304,7 @@ pub(super) fn plot_acks_around_fault(system: &SystemReport, repeat: &MedianRepea
 }
 
 /// Plots the outage's breakdown: a row per failover phase, with a bar for each step.
-pub(super) fn plot_failover_phases(systems: &[(&SystemReport, &CriticalPath)]) -> Markup {
+pub(super) fn plot_failover_phases(systems: &[(&SystemReport, &CriticalPath)]) -> Html {
     let steps = systems.iter().flat_map(|(_, path)| &path.steps.steps);
     let scale = Scale::linear(0.0, steps.map(|it| it.to_us as f64 / 1000.0).fold(1.0, f64::max));
     let (mut y, mut body, mut label) = (10.0, Vec::new(), String::from("Phases after the fault."));
@@ -340,7 +337,7 @@ pub(super) fn plot_failover_phases(systems: &[(&SystemReport, &CriticalPath)]) -
 }
 
 /// Plots each partition's longest write stall: a point at the median, and a line to the maximum.
-pub(super) fn plot_partition_stalls(systems: &[&SystemReport]) -> Markup {
+pub(super) fn plot_partition_stalls(systems: &[&SystemReport]) -> Html {
     const SHOWN: usize = 20;
     let every = || systems.iter().flat_map(|system| &system.partitions);
     let most = every().map(|it| it.gap_ms.worst).fold(1.0, f64::max);

@@ -3,18 +3,19 @@
 //! Templates escape all text. Only the built-in scripts and styles, and the JSON data, bypass that.
 
 use history::VerdictKind;
-use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
+use maud::{DOCTYPE, Html, ToHtml, html};
 use util::text;
 
 use super::data::Caveat;
 
 // The stylesheet and the icons are shared with the console.
-const STYLE: PreEscaped<&str> = PreEscaped(include_str!("../../../style/style.css"));
-const SCRIPT: PreEscaped<&str> = PreEscaped(include_str!("page.js"));
+const STYLE: Html = Html::from_already_escaped_const(include_str!("../../../style/style.css"));
+const SCRIPT: Html = Html::from_already_escaped_const(include_str!("page.js"));
 /// The SVG definitions of the systems' plot markers and of the pass, fail and unknown icons.
-pub(super) const MARKS: PreEscaped<&str> = PreEscaped(include_str!("../../../style/marks.svg"));
+pub(super) const MARKS: Html =
+    Html::from_already_escaped_const(include_str!("../../../style/marks.svg"));
 /// The stylesheet of standalone SVG plots.
-pub(super) const PLOT_STYLE: PreEscaped<&str> = PreEscaped(include_str!("plot.css"));
+pub(super) const PLOT_STYLE: Html = Html::from_already_escaped_const(include_str!("plot.css"));
 
 /// A system's CSS class, which is also the ID of its marker.
 pub(super) fn system_css_class(system: &str) -> &'static str {
@@ -27,7 +28,7 @@ pub(super) fn system_css_class(system: &str) -> &'static str {
 }
 
 /// The icon of a verdict, so that colour is never the only indicator.
-pub(super) fn verdict_icon(verdict: VerdictKind) -> Markup {
+pub(super) fn verdict_icon(verdict: VerdictKind) -> Html {
     let id = match verdict {
         VerdictKind::Pass => "#yes",
         VerdictKind::Fail => "#no",
@@ -38,12 +39,7 @@ pub(super) fn verdict_icon(verdict: VerdictKind) -> Markup {
 
 /// Renders the report's header: the overall result with its `detail` text, the main `finding`, and
 /// the extra markup `more`.
-pub(super) fn report_header(
-    verdict: VerdictKind,
-    detail: &str,
-    finding: &str,
-    more: Markup,
-) -> Markup {
+pub(super) fn report_header(verdict: VerdictKind, detail: &str, finding: &str, more: Html) -> Html {
     let (class, word) = match verdict {
         VerdictKind::Pass => ("verdict pass", "Pass"),
         VerdictKind::Fail => ("verdict fail", "Fail"),
@@ -53,7 +49,7 @@ pub(super) fn report_header(
 }
 
 /// A legend entry: the system's plot marker and name.
-pub(super) fn legend_entry(id: &str, name: &str) -> Markup {
+pub(super) fn legend_entry(id: &str, name: &str) -> Html {
     let style = system_css_class(id);
     html! {
         span class={ "who " (style) } {
@@ -64,7 +60,7 @@ pub(super) fn legend_entry(id: &str, name: &str) -> Markup {
 }
 
 /// A section with its heading in the margin.
-pub(super) fn section(id: &str, title: &str, body: Markup) -> Markup {
+pub(super) fn section(id: &str, title: &str, body: Html) -> Html {
     html! {
         section id=(id) aria-labelledby={ (id) "-h" } {
             h2 id={ (id) "-h" } { (title) }
@@ -74,24 +70,24 @@ pub(super) fn section(id: &str, title: &str, body: Markup) -> Markup {
 }
 
 /// The lead paragraph of a section, which states its main finding.
-pub(super) fn lead_paragraph(text: impl Render) -> Markup {
+pub(super) fn lead_paragraph(text: impl ToHtml) -> Html {
     html! { p.lead { (text) } }
 }
 
-pub(super) fn note(text: impl Render) -> Markup {
+pub(super) fn note(text: impl ToHtml) -> Html {
     html! { p.note { (text) } }
 }
 
-pub(super) fn figure(title: impl Render, detail: &str, body: Markup) -> Markup {
+pub(super) fn figure(title: impl ToHtml, detail: &str, body: Html) -> Html {
     html! { figure { figcaption { b { (title) } " " span { (detail) } } (body) } }
 }
 
-pub(super) fn definition_list(rows: &[(&str, Markup)]) -> Markup {
+pub(super) fn definition_list(rows: &[(&str, Html)]) -> Html {
     html! { dl.facts { @for (term, words) in rows { dt { (term) } dd { (words) } } } }
 }
 
 /// Renders a copyable command line that wraps between flags, keeping each flag with its value.
-pub(super) fn copyable_command(line: &str) -> Markup {
+pub(super) fn copyable_command(line: &str) -> Html {
     html! {
         pre.cmd data-copy {
             @for (index, part) in line.split(" --").enumerate() {
@@ -102,7 +98,7 @@ pub(super) fn copyable_command(line: &str) -> Markup {
 }
 
 /// Renders the "Not covered by this run" section.
-pub(super) fn caveats_section(items: &[Caveat]) -> Markup {
+pub(super) fn caveats_section(items: &[Caveat]) -> Html {
     let list =
         html! { ul.plain { @for it in items { li { b { (it.what) "." } " " (it.why) "." } } } };
     html! { @if !items.is_empty() { (section("limits", "Not covered by this run", list)) } }
@@ -110,19 +106,22 @@ pub(super) fn caveats_section(items: &[Caveat]) -> Markup {
 
 #[derive(Debug, Clone)]
 pub(super) struct Cell {
-    content: Markup,
+    content: Html,
     class: Option<&'static str>,
 }
 
 impl Cell {
-    pub(super) fn text(content: impl Render) -> Self {
-        Self { content: content.render(), class: None }
+    pub(super) fn text(content: impl ToHtml) -> Self {
+        Self { content: content.to_html(), class: None }
     }
 
     /// A numeric cell: right-aligned, and dimmed if it is 0.
-    pub(super) fn number(content: impl Render) -> Self {
-        let content = content.render();
-        Self { class: Some(if content.0 == "0" { "r z" } else { "r" }), content }
+    pub(super) fn number(content: impl ToHtml) -> Self {
+        let content = content.to_html();
+        Self {
+            class: Some(if content.clone().into_string() == "0" { "r z" } else { "r" }),
+            content,
+        }
     }
 }
 
@@ -130,11 +129,11 @@ impl Cell {
 pub(super) type Row = (bool, Vec<Cell>);
 
 /// Builds the cells of a table row: the title cell, followed by `rest`.
-pub(super) fn row_cells(title: impl Render, rest: impl IntoIterator<Item = Cell>) -> Vec<Cell> {
+pub(super) fn row_cells(title: impl ToHtml, rest: impl IntoIterator<Item = Cell>) -> Vec<Cell> {
     [Cell::text(title)].into_iter().chain(rest).collect()
 }
 
-pub(super) fn table(head: &[Cell], rows: &[Row], class: Option<&str>) -> Markup {
+pub(super) fn table(head: &[Cell], rows: &[Row], class: Option<&str>) -> Html {
     html! {
         div.scroll { table class=[class] {
             thead { tr { @for cell in head { th scope="col" class=[cell.class] { (cell.content) } } } }
@@ -152,11 +151,11 @@ pub(super) fn table(head: &[Cell], rows: &[Row], class: Option<&str>) -> Markup 
 }
 
 /// An element from which a script can read `data`.
-pub(super) fn json_script(id: &str, data: &serde_json::Value) -> Markup {
+pub(super) fn json_script(id: &str, data: &serde_json::Value) -> Html {
     // Escape `<`: a script element does not decode entities, and `</script>` ends it even inside a
     // string.
     let json = text::escape_json(&data.to_string()).replace('<', "\\u003c");
-    html! { script type="application/json" id=(id) { (PreEscaped(json)) } }
+    html! { script type="application/json" id=(id) { (Html::from_already_escaped(json)) } }
 }
 
 /// The HTML frame around a page's content.
@@ -171,12 +170,12 @@ pub(super) struct PageFrame {
 
 impl PageFrame {
     /// Wraps `main` in a complete HTML document.
-    pub(super) fn wrap(&self, main: Markup) -> String {
+    pub(super) fn wrap(&self, main: Html) -> String {
         self.wrap_as("lab", main)
     }
 
     /// Like [`Self::wrap`], for a page of another `command` of `janus`.
-    pub(super) fn wrap_as(&self, command: &str, main: Markup) -> String {
+    pub(super) fn wrap_as(&self, command: &str, main: Html) -> String {
         let [what, when] = &self.top;
         let page = html! {
             (DOCTYPE)

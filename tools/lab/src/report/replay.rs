@@ -1,7 +1,7 @@
 //! Embeds the replay of a failover in a page. Its script is shared with the console.
 
 use critical_path::Story;
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 use serde::Serialize;
 
 use super::page::json_script;
@@ -12,8 +12,8 @@ const STORES: (&str, &str) = (
     "import { drawStore, storesAt } from './stores.js';",
     include_str!("../../../style/stores.js"),
 );
-const STYLE: PreEscaped<&str> = PreEscaped(include_str!("../../../style/replay.css"));
-const MOUNT: PreEscaped<&str> = PreEscaped(
+const STYLE: Html = Html::from_already_escaped_const(include_str!("../../../style/replay.css"));
+const MOUNT: Html = Html::from_already_escaped_const(
     "\nmountReplay(document.getElementById('replay-root'), \
      JSON.parse(document.getElementById('replay-data').textContent));",
 );
@@ -28,12 +28,12 @@ pub(super) struct Panel {
     pub story: Story,
 }
 
-pub(super) fn render(panels: &[Panel]) -> Markup {
+pub(super) fn render(panels: &[Panel]) -> Html {
     html! {
         style { (STYLE) }
         div #replay-root {}
         (json_script("replay-data", &serde_json::json!(panels)))
-        script type="module" { (PreEscaped(SCRIPT.replacen(STORES.0, STORES.1, 1))) (MOUNT) }
+        script type="module" { (Html::from_already_escaped(SCRIPT.replacen(STORES.0, STORES.1, 1))) (MOUNT) }
         noscript { @for panel in panels {
             h3 { (panel.title) }
             ol { @for step in &panel.story.steps { li { (step.name) ": " (step.sentence) } } }

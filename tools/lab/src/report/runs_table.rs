@@ -1,7 +1,7 @@
 //! The table that sums up several runs, each with a link to its report.
 
 use history::VerdictKind;
-use maud::{Markup, html};
+use maud::{Html, html};
 use util::words::with_thousands_separators;
 
 use super::data::{RepeatSummary, Report};
@@ -12,7 +12,7 @@ use crate::run::results::IncompleteMetrics;
 pub(super) fn render<'a>(
     head: &str,
     runs: impl Iterator<Item = (String, String, &'a Report)>,
-) -> Markup {
+) -> Html {
     let row = |(label, directory, report): (String, String, &Report)| -> Row {
         let unobserved = IncompleteMetrics::union(report.runs.iter().map(|run| &run.unobserved));
         let sum = |field: &str, of: fn(&RepeatSummary) -> u64| {

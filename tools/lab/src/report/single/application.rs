@@ -2,7 +2,7 @@
 //! each repeat, and each anomaly with the requests that caused it.
 
 use history::VerdictKind;
-use maud::{Markup, html};
+use maud::{Html, html};
 use util::words::{capitalize, plain_count_with_noun, with_thousands_separators};
 
 use crate::report::anomaly;
@@ -22,7 +22,7 @@ fn repeat_title(report: &Report, run: &RepeatSummary) -> String {
     format!("{}, repeat {}", report.system_name_of(run), run.repeat)
 }
 
-pub(super) fn render_header(report: &Report, more: Markup) -> Markup {
+pub(super) fn render_header(report: &Report, more: Html) -> Html {
     let failure = repeats(report).flat_map(|it| &it.1.findings).find(|it| !it.allowed);
     let headline = match (report.verdict, failure) {
         (_, Some(finding)) => format!("{}.", capitalize(&finding.summary())),
@@ -43,7 +43,7 @@ pub(super) fn render_header(report: &Report, more: Markup) -> Markup {
     report_header(report.verdict, &detail, &headline, html! { (lead_paragraph(reason)) (more) })
 }
 
-pub(super) fn render_anomalies(report: &Report) -> Markup {
+pub(super) fn render_anomalies(report: &Report) -> Html {
     let all = repeats(report).flat_map(|(run, it)| {
         it.findings.iter().map(move |finding| (repeat_title(report, run), finding, &*it.faults))
     });
@@ -67,7 +67,7 @@ fn describe_redeliveries(application: &ApplicationResult) -> Vec<String> {
     lines.collect()
 }
 
-pub(super) fn render_repeats(report: &Report) -> Markup {
+pub(super) fn render_repeats(report: &Report) -> Html {
     let head = [
         "Verdict",
         "Acknowledged",
@@ -104,7 +104,7 @@ pub(super) fn render_repeats(report: &Report) -> Markup {
                 ("Redeliveries", html! { @for line in describe_redeliveries(it) { (line) br; } }),
                 ("Output", html! { code { (it.logs.display()) } }),
             ];
-            @let facts = Vec::from_iter(facts.into_iter().filter(|it| !it.1.0.is_empty()));
+            @let facts = Vec::from_iter(facts.into_iter().filter(|it| !it.1.clone().into_string().is_empty()));
             details { summary { (repeat_title(report, run)) } (definition_list(&facts)) }
         }
     };

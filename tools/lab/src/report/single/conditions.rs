@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::setup::render_properties;
 use crate::experiment::ClientProfile;
@@ -13,7 +13,7 @@ use crate::report::page::{
 };
 use crate::run::TestConditions;
 
-pub(super) fn render_section(report: &Report) -> Markup {
+pub(super) fn render_section(report: &Report) -> Html {
     let systems = &report.systems;
     if systems.iter().all(|it| it.conditions.is_none()) {
         return html! {};
@@ -42,7 +42,7 @@ pub(super) fn render_section(report: &Report) -> Markup {
     section("conditions", "Conditions", body)
 }
 
-fn render_conditions(conditions: &TestConditions, has_application: bool) -> Markup {
+fn render_conditions(conditions: &TestConditions, has_application: bool) -> Html {
     let map = |all: &BTreeMap<String, String>| {
         render_properties(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
     };

@@ -1,6 +1,6 @@
 //! The report sections on latency percentiles, elections, and round-trip times between servers.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::report::charts::{format_duration, format_number};
 use crate::report::data::{RepeatSummary, Report, SystemReport, median};
@@ -21,7 +21,7 @@ const FIGURES: [MetricRow; 6] = [
     ),
 ];
 
-pub(super) fn render_section(report: &Report) -> Markup {
+pub(super) fn render_section(report: &Report) -> Html {
     let Report { systems, runs, .. } = report;
     let known = FIGURES.into_iter().filter(|(_, of, _)| runs.iter().any(|it| of(it).is_some()));
     let rows = Vec::from_iter(known.map(|(title, of, show)| -> Row {
@@ -43,7 +43,7 @@ pub(super) fn render_section(report: &Report) -> Markup {
     html! { @if !rows.is_empty() { (section("latency", "Latency and elections", body)) } }
 }
 
-fn render_round_trips(system: &SystemReport, run: &RepeatSummary) -> Markup {
+fn render_round_trips(system: &SystemReport, run: &RepeatSummary) -> Html {
     let rows = run.latency.links.iter().map(|it| -> Row {
         (
             false,

@@ -12,7 +12,7 @@ mod results;
 mod setup;
 mod verdict;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::json;
 
 use super::data::{MedianRepeat, Report, SystemReport};
@@ -55,7 +55,7 @@ impl ExperimentPage<'_> {
         let concerns_servers = !has_application
             || self.experiment.switches_the_mode()
             || faults.into_iter().any(|it| !it.servers.is_empty());
-        let main: Markup = html! {
+        let main: Html = html! {
             (self.render_header())
             @if has_application { (application::render_anomalies(self.report)) (application::render_repeats(self.report)) }
             @else if !passed { (self.render_anomalies()) (self.render_lost_records()) (self.render_events()) (self.render_checks()) }

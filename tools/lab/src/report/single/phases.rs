@@ -1,7 +1,7 @@
 //! The report section that breaks an outage down by failover phase and compares the systems.
 
 use critical_path::{OutagePhase, SYNC_LIMIT};
-use maud::{Markup, html};
+use maud::{Html, html};
 use util::words::list;
 
 use crate::report::charts::format_duration;
@@ -12,7 +12,7 @@ use crate::run::CriticalPath;
 
 type SystemCriticalPath<'a> = (&'a SystemReport, &'a CriticalPath);
 
-pub(super) fn render_section(report: &Report) -> Markup {
+pub(super) fn render_section(report: &Report) -> Html {
     let systems = report.systems.iter();
     let systems: Vec<SystemCriticalPath<'_>> =
         systems.filter_map(|it| Some((it, it.median.as_ref()?.critical_path.as_ref()?))).collect();

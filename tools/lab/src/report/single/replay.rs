@@ -1,14 +1,14 @@
 //! The report section that plays back one repeat of each system.
 
 use critical_path::Story;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::phases::format_limiting_settings;
 use crate::report::data::SystemReport;
 use crate::report::page::{section, system_css_class};
 use crate::report::replay::{self, Panel};
 
-pub(super) fn render_section(systems: &[SystemReport]) -> Markup {
+pub(super) fn render_section(systems: &[SystemReport]) -> Html {
     let switches = systems.iter().filter_map(switch_panel);
     let panels = Vec::from_iter(switches.chain(systems.iter().filter_map(panel)));
     html! { @if !panels.is_empty() { (section("replay", "Replay", replay::render(&panels))) } }

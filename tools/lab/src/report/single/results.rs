@@ -1,6 +1,6 @@
 //! The report sections on throughput, client stalls and resource usage.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use util::words::{list, plain_count_with_noun, with_thousands_separators};
 
 use super::{ExperimentPage, SystemWithMedianRepeat, column_header, stall_label};
@@ -19,7 +19,7 @@ use crate::run::results::{ConsumerGroupStats, ResourceUsage, ThroughputLatencySe
 const WINDOW_RECORDS: f64 = 20.0;
 
 impl ExperimentPage<'_> {
-    pub(super) fn render_throughput_and_latency(&self) -> Markup {
+    pub(super) fn render_throughput_and_latency(&self) -> Html {
         let medians = self.median_repeats();
         if medians.is_empty() {
             return html! {};
@@ -78,7 +78,7 @@ impl ExperimentPage<'_> {
         section("time", "Throughput and latency", body)
     }
 
-    pub(super) fn render_results_by_repeat(&self) -> Markup {
+    pub(super) fn render_results_by_repeat(&self) -> Html {
         let (measure, limits) = (self.report.measure, &self.report.limits);
         let systems =
             self.report.systems.iter().map(|system| (system, system.longest_stalls_ms(measure)));
@@ -136,7 +136,7 @@ impl ExperimentPage<'_> {
         section("spread", "Results by repeat", body)
     }
 
-    pub(super) fn render_partition_stalls(&self) -> Markup {
+    pub(super) fn render_partition_stalls(&self) -> Html {
         let systems = self.report.systems.iter().filter(|system| !system.partitions.is_empty());
         let systems: Vec<&SystemReport> = systems.collect();
         let Some(first) = systems.first() else { return html! {} };
@@ -156,7 +156,7 @@ impl ExperimentPage<'_> {
         section("partitions", "Partitions", html! { (lead_paragraph(finding)) (chart) })
     }
 
-    pub(super) fn render_resource_usage(&self) -> Markup {
+    pub(super) fn render_resource_usage(&self) -> Html {
         let is_known =
             |it: &&SystemReport| it.cost.memory_mb > 0.0 && !it.unobserved.0.contains("memory_mb");
         let systems: Vec<&SystemReport> = self.report.systems.iter().filter(is_known).collect();
@@ -166,7 +166,7 @@ impl ExperimentPage<'_> {
         let top = |index: usize| {
             systems.iter().map(|it| values(it.cost.total())[index]).fold(1e-9, f64::max)
         };
-        let row = |system: &SystemReport, title: Markup, share: ResourceUsage| -> Row {
+        let row = |system: &SystemReport, title: Html, share: ResourceUsage| -> Row {
             let cell = |(index, value): (usize, f64)| {
                 if index == 2 && system.unobserved.0.contains("written_mb") {
                     return Cell::text("unknown");

@@ -1,6 +1,6 @@
 //! The report section that lists the test conditions and the commands that reproduce the run.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use util::words::{count_with_noun, plain_count_with_noun};
 
 use super::ExperimentPage;
@@ -11,7 +11,7 @@ use crate::report::page::{copyable_command, definition_list, lead_paragraph, sec
 use crate::run::{DURABILITY_KEYS, redact_secret};
 
 /// Renders properties as comma-separated `key=value` pairs.
-pub(super) fn render_properties<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> Markup {
+pub(super) fn render_properties<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> Html {
     html! {
         @for (index, (key, value)) in all.into_iter().enumerate() {
             @if index > 0 { ", " }
@@ -20,12 +20,12 @@ pub(super) fn render_properties<'a>(all: impl IntoIterator<Item = (&'a str, &'a 
     }
 }
 
-fn render_property_pairs(all: &[(String, String)]) -> Markup {
+fn render_property_pairs(all: &[(String, String)]) -> Html {
     render_properties(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
 }
 
 /// The server counts and topic configuration that the cluster reported.
-fn render_cluster_setup(system: &SystemReport) -> Markup {
+fn render_cluster_setup(system: &SystemReport) -> Html {
     let setup = &system.setup;
     if setup.brokers.is_none() {
         return html! { "topology and topic settings unknown" };
@@ -48,7 +48,7 @@ fn render_cluster_setup(system: &SystemReport) -> Markup {
 }
 
 impl ExperimentPage<'_> {
-    pub(super) fn render_setup(&self) -> Markup {
+    pub(super) fn render_setup(&self) -> Html {
         let report = self.report;
         let each = |of: &dyn Fn(&SystemReport) -> String| {
             let all = report.systems.iter().map(|it| format!("{} with {}", of(it), it.name));
@@ -80,7 +80,7 @@ impl ExperimentPage<'_> {
         section("done", "Setup", html! { (lead_paragraph(about)) (definition_list(&rows)) })
     }
 
-    fn describe_clients(&self) -> Vec<(&'static str, Markup)> {
+    fn describe_clients(&self) -> Vec<(&'static str, Html)> {
         let (load, application) = (&self.experiment.load, &self.experiment.application);
         if application.is_used() {
             let input = application.input.iter().map(|topic| {
@@ -116,7 +116,7 @@ impl ExperimentPage<'_> {
         ]
     }
 
-    fn render_limits(&self) -> Markup {
+    fn render_limits(&self) -> Html {
         let limits = &self.report.limits;
         let gaps = [
             ("write gap", limits.write_gap_ms),
@@ -137,7 +137,7 @@ impl ExperimentPage<'_> {
         }
     }
 
-    pub(super) fn render_reproduction_steps(&self) -> Markup {
+    pub(super) fn render_reproduction_steps(&self) -> Html {
         let report = self.report;
         let mut rows = vec![
             ("Janus", html! { (env!("CARGO_PKG_VERSION")) }),

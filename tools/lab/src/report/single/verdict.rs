@@ -2,7 +2,7 @@
 //! violation counts and the consistency checker's self-test.
 
 use history::VerdictKind;
-use maud::{Markup, html};
+use maud::{Html, html};
 use util::words::{count_with_noun, plain_count_with_noun, with_thousands_separators};
 
 use super::{ExperimentPage, application, column_header, stall_label};
@@ -42,7 +42,7 @@ const VIOLATIONS: [CounterRow; 10] = [
 ];
 
 impl ExperimentPage<'_> {
-    pub(super) fn render_header(&self) -> Markup {
+    pub(super) fn render_header(&self) -> Html {
         let report = self.report;
         let more = match report.verdict {
             VerdictKind::Pass => self.render_summary(),
@@ -90,7 +90,7 @@ impl ExperimentPage<'_> {
     }
 
     /// The summary of a passed run: the checks that held, and each system's median stall.
-    fn render_summary(&self) -> Markup {
+    fn render_summary(&self) -> Html {
         let measure = self.report.measure;
         let explained = match measure {
             _ if self.report.has_application() => "for which a record waited",
@@ -140,7 +140,7 @@ impl ExperimentPage<'_> {
         }
     }
 
-    fn render_repeats_not_passed(&self) -> Markup {
+    fn render_repeats_not_passed(&self) -> Html {
         let runs = self.report.runs.iter().filter(|run| run.verdict != VerdictKind::Pass);
         let passed = self.report.count_with_verdict(VerdictKind::Pass);
         html! {
@@ -158,7 +158,7 @@ impl ExperimentPage<'_> {
         }
     }
 
-    pub(super) fn render_anomalies(&self) -> Markup {
+    pub(super) fn render_anomalies(&self) -> Html {
         let mut rows: Vec<Row> = Vec::new();
         for run in self.report.runs.iter().filter(|it| !it.anomalies.is_empty()).take(REPEATS_SHOWN)
         {
@@ -177,7 +177,7 @@ impl ExperimentPage<'_> {
         html! { @if !rows.is_empty() { (section("anomalies", "Anomalies", table(&head, &rows, None))) } }
     }
 
-    pub(super) fn render_lost_records(&self) -> Markup {
+    pub(super) fn render_lost_records(&self) -> Html {
         let offending = &self.report.offending;
         if offending.is_empty() {
             return html! {};
@@ -208,7 +208,7 @@ impl ExperimentPage<'_> {
         section("records", "Lost records", body)
     }
 
-    pub(super) fn render_events(&self) -> Markup {
+    pub(super) fn render_events(&self) -> Html {
         if self.report.events.is_empty() {
             return html! {};
         }
@@ -223,7 +223,7 @@ impl ExperimentPage<'_> {
         section("how", "Event timeline", body)
     }
 
-    pub(super) fn render_checks(&self) -> Markup {
+    pub(super) fn render_checks(&self) -> Html {
         let systems = &self.report.systems;
         if systems.is_empty() {
             return html! {};
@@ -259,7 +259,7 @@ impl ExperimentPage<'_> {
         section("checks", "Consistency checks", body)
     }
 
-    pub(super) fn render_checker_self_test(&self) -> Markup {
+    pub(super) fn render_checker_self_test(&self) -> Html {
         let systems = &self.report.systems;
         let (noticed, all) = systems
             .iter()

@@ -1,7 +1,7 @@
 //! The HTML report of the standard suite.
 
 use history::VerdictKind;
-use maud::{Markup, html};
+use maud::{Html, html};
 use util::words::{count_with_noun, plain_count_with_noun};
 
 use super::{BAND, ModeComparison, Significance, SuiteReport};
@@ -38,7 +38,7 @@ impl SuiteReport {
         those
     }
 
-    fn render_header(&self) -> Markup {
+    fn render_header(&self) -> Html {
         let of = |verdict| self.runs.iter().filter(|run| run.verdict == verdict).count();
         let (passed, all) = (of(VerdictKind::Pass), self.runs.len());
         let repeats = plain_count_with_noun(all, "repeat");
@@ -86,7 +86,7 @@ impl SuiteReport {
         }
     }
 
-    fn render_mode_comparison(&self) -> Markup {
+    fn render_mode_comparison(&self) -> Html {
         let widest = self.experiments.iter().map(|it| it.high).fold(2.0, f64::max);
         let least = self.experiments.iter().map(|it| it.low).fold(0.7, f64::min);
         let scale = Scale::log(least * 0.95, widest * 1.5);
@@ -144,7 +144,7 @@ impl SuiteReport {
         section("answer", "Mode comparison", body)
     }
 
-    fn render_confidence(&self) -> Markup {
+    fn render_confidence(&self) -> Html {
         let (open, all) = (self.comparisons_with(Significance::Open), self.experiments.len());
         let body = html! {
             p.lead {
@@ -165,7 +165,7 @@ impl SuiteReport {
         section("sure", "Confidence", body)
     }
 
-    fn render_test_conditions(&self) -> Markup {
+    fn render_test_conditions(&self) -> Html {
         let Some(first) = self.reports.first() else { return html! {} };
         let timeouts = match first.timeouts {
             TimeoutPreset::Equal => "3 s for brokers and controllers in both modes",
@@ -201,7 +201,7 @@ impl SuiteReport {
 
     /// The section on the write stall that a paused leader causes with each mode's default
     /// timeouts.
-    fn render_paused_leader_stalls(&self) -> Markup {
+    fn render_paused_leader_stalls(&self) -> Html {
         let Some(default) = self.delivered.first() else { return html! {} };
         let equal = self.experiments.iter().find(|it| it.experiment == default.experiment);
         let mut finding = format!(
@@ -218,7 +218,7 @@ impl SuiteReport {
         section("timeouts", "Effect of timeouts", lead_paragraph(finding))
     }
 
-    fn render_results_by_experiment(&self) -> Markup {
+    fn render_results_by_experiment(&self) -> Html {
         let runs = self.reports.iter().map(|it| (it.experiment.clone(), it.experiment.clone(), it));
         section("every", "Results by experiment", runs_table::render("Experiment", runs))
     }
@@ -226,7 +226,7 @@ impl SuiteReport {
 
 /// Draws one experiment's ratio of ZooKeeper mode's stall to raft mode's, with its confidence
 /// interval.
-fn plot_confidence_interval(it: &ModeComparison, scale: Scale, ticks: &[f64]) -> Markup {
+fn plot_confidence_interval(it: &ModeComparison, scale: Scale, ticks: &[f64]) -> Html {
     let label = format!(
         "{}, between {} and {}",
         format_ratio(it.ratio),

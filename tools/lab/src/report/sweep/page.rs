@@ -1,7 +1,7 @@
 //! The HTML report of a parameter sweep.
 
 use history::VerdictKind;
-use maud::{Markup, html};
+use maud::{Html, html};
 use util::words::{count_with_noun, list, plain_count_with_noun};
 
 use super::{MetricLabels, Plot, Series, SweepPoint, SweepReport};
@@ -37,7 +37,7 @@ impl SweepReport {
         })
     }
 
-    fn render_header(&self) -> Markup {
+    fn render_header(&self) -> Html {
         let runs = || self.points.iter().flat_map(|point| &point.runs);
         let passed = runs().filter(|run| run.verdict == VerdictKind::Pass).count();
         let values = |wanted: &dyn Fn(&SweepPoint) -> bool| {
@@ -74,7 +74,7 @@ impl SweepReport {
         report_header(self.verdict, &detail, &self.about, lead_paragraph(finding))
     }
 
-    fn render_metric(&self, plot: &Plot) -> Markup {
+    fn render_metric(&self, plot: &Plot) -> Html {
         let MetricLabels { name, title, .. } = plot.metric.labels();
         let head = plot.series.iter().map(|it| Cell::number(legend_entry(&it.id, &it.name)));
         let row = |(index, point): (usize, &SweepPoint)| -> Row {
@@ -98,7 +98,7 @@ impl SweepReport {
         section(name, title, body)
     }
 
-    fn render_results_by_value(&self) -> Markup {
+    fn render_results_by_value(&self) -> Html {
         let runs = self.points.iter().zip(&self.reports).enumerate();
         let runs = runs.map(|(index, (it, report))| {
             (it.label(), SweepPoint::directory_name(index, &it.value), report)

@@ -1,7 +1,7 @@
 //! Plots one metric against the values of the varied setting, for the HTML report or as an SVG
 //! file.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use util::text;
 
 use super::{Plot, Series, SweepPoint, SweepReport};
@@ -62,7 +62,7 @@ impl Plot {
 
 impl SweepReport {
     /// Renders the plot for embedding in the HTML report.
-    pub(super) fn render_chart(&self, of: &Plot) -> Markup {
+    pub(super) fn render_chart(&self, of: &Plot) -> Html {
         let label = format!(
             "{} against {}. The table has the values.",
             of.metric.labels().title,
@@ -97,7 +97,7 @@ impl SweepReport {
         document.into_string() + "\n"
     }
 
-    fn draw_plot(&self, of: &Plot) -> Markup {
+    fn draw_plot(&self, of: &Plot) -> Html {
         let ((xs, _), (scale, ticks)) = (x_positions(&self.points), of.y_scale_and_ticks());
         html! {
             @for tick in ticks {
@@ -120,7 +120,7 @@ impl SweepReport {
         }
     }
 
-    fn draw_series(&self, of: &Plot, series: &Series, position: usize) -> Markup {
+    fn draw_series(&self, of: &Plot, series: &Series, position: usize) -> Html {
         let ((xs, is_numeric), (scale, _)) = (x_positions(&self.points), of.y_scale_and_ticks());
         let y = |value: f64| HEIGHT * (1.0 - scale.fraction(value));
         let style = system_css_class(&series.id);
