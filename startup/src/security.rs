@@ -306,7 +306,8 @@ fn read_jaas_file(settings: &Settings, copy: Option<&Path>) -> Result<jaas::File
     if std::fs::metadata(path).is_ok_and(|it| !it.is_file() || it.len() > JAAS_FILE_BYTES_MAX) {
         return Err(invalid("not a regular file of at most 16 MiB".into()));
     }
-    let text = text::read(path).map_err(|it| invalid(it.error.to_string()))?;
+    let text = text::read_with_comments(path, JAAS_FILE_BYTES_MAX, jaas::comments)
+        .map_err(|it| invalid(it.error.to_string()))?;
     let file = jaas::parse_file(&text).map_err(|error| invalid(error.to_string()))?;
     // Reject `${...}` system property references. Java would expand them, but here their literal
     // text would become a password.

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 use crate::{ConfigError, Mechanism, Properties, non_empty_property};
 
@@ -124,6 +125,20 @@ pub fn parse_file(text: &str) -> Result<File, SyntaxError> {
         parser.expect(';', "';'")?;
     }
     Ok(file)
+}
+
+/// The byte ranges of a file's comments and white space, up to its first syntax error.
+pub fn comments(text: &str) -> Vec<Range<usize>> {
+    let (mut parser, mut comments) = (Parser { text, rest: text }, Vec::new());
+    loop {
+        let start = text.len() - parser.rest.len();
+        let is_end = parser.skip_trivia_and_check_end();
+        comments.push(start..text.len() - parser.rest.len());
+        let is_symbol = parser.next_if(|it| "=;{}".contains(it)).is_some();
+        if is_end || (!is_symbol && parser.parse_word_or_quoted("a word").is_err()) {
+            return comments;
+        }
+    }
 }
 
 struct Parser<'a> {

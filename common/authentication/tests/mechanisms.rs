@@ -79,6 +79,13 @@ fn a_scram_client_verifies_the_server() {
 }
 
 #[test]
+fn jaas_comments_are_found_only_outside_of_quotes() {
+    let text = "/* a */ A { // b\n B required x=\"// c\" y='/* d */'; }; // e";
+    let comments = jaas::comments(text).into_iter().map(|it| text[it].trim());
+    assert_eq!(Vec::from_iter(comments.filter(|it| !it.is_empty())), ["/* a */", "// b", "// e"]);
+}
+
+#[test]
 fn jaas_has_comments_escapes_and_several_modules() {
     let text = "\u{feff}/* a */ ssl.KafkaServer { // b\r\n a.B required x=\"\\\"//;\\101\\t\" y = z; C OPTIONAL k='v';};";
     let section = &jaas::parse_file(text).unwrap()["ssl.KafkaServer"];

@@ -1,4 +1,4 @@
-//! The properties file of a Kafka client, as given to `--command-config`.
+//! Reads a properties file as plain keys and values, such as the one given to `--command-config`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,9 +23,25 @@ pub fn read(path: &Path) -> Result<BTreeMap<String, String>, Error> {
     Ok(read_properties(path)?.into_iter().map(|it| (it.key, it.value.trim().to_owned())).collect())
 }
 
+/// Like [`read`], for the file of an Apache Kafka server, which reads it as Latin-1 and trims only
+/// ASCII characters.
+pub fn read_as_kafka(path: &Path) -> Result<BTreeMap<String, String>, Error> {
+    let text = text::read_latin1(path, BYTES_MAX).map_err(|it| Error::Read(it.error))?;
+    let trim = |value: &str| value.trim_matches(|it| it <= ' ').to_owned();
+    Ok(parse(&text)?.into_iter().map(|it| (it.key, trim(&it.value))).collect())
+}
+
 pub(crate) fn read_properties(path: &Path) -> Result<Vec<properties::Property>, Error> {
-    let text = text::read_at_most(path, BYTES_MAX).map_err(|it| Error::Read(it.error))?;
-    let (properties, errors) = properties::parse(&text);
+    parse(&read_text(path)?)
+}
+
+fn read_text(path: &Path) -> Result<String, Error> {
+    text::read_with_comments(path, BYTES_MAX, properties::comments)
+        .map_err(|it| Error::Read(it.error))
+}
+
+fn parse(text: &str) -> Result<Vec<properties::Property>, Error> {
+    let (properties, errors) = properties::parse(text);
     match errors.first() {
         Some(error) => Err(Error::Syntax { line: error.line, suggestion: error.suggestion }),
         None => Ok(properties),
@@ -35,7 +51,7 @@ pub(crate) fn read_properties(path: &Path) -> Result<Vec<properties::Property>, 
 /// Returns warnings about values that seem to include quotes or a comment by mistake. Returns none
 /// if `path` is a pipe, because a pipe cannot be read a second time.
 pub fn quote_and_comment_warnings(path: &Path) -> Vec<String> {
-    let text = path.is_file().then(|| text::read_at_most(path, BYTES_MAX).ok()).flatten();
+    let text = path.is_file().then(|| read_text(path).ok()).flatten();
     let (properties, _) = properties::parse(&text.unwrap_or_default());
     let warning = |it: &properties::Property| {
         Some(format!("{}:{}: {}", path.display(), it.line, it.pitfall?))

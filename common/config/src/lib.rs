@@ -61,7 +61,7 @@ pub use keys::SERVER as SERVER_SECTIONS;
 pub use listener_keys::{known_key, parse_listener_key};
 pub use listeners::{Listener, Listeners, METRICS_LISTENER, SecurityProtocol, host_name};
 pub use loader::{LITERAL_VARIABLES, environment};
-pub use properties::{property_line, set_in_text};
+pub use properties::{property_line, read_properties_text, set_in_text};
 pub use properties_file::{InvalidLine, PropertiesFile};
 pub use server::{Role, ServerConfig, StartupInputs};
 pub use settings::{DynamicSettings, Settings};

@@ -554,7 +554,7 @@ fn read_text(path: &Path, file: &Arc<str>) -> Result<String, ConfigError> {
         let suggestion = "specify the path to a server.properties file";
         return Err(unreadable(whole, "the path is a directory, not a file".into(), suggestion));
     }
-    text::read(path).map_err(|text::FileError { error, .. }| {
+    properties::read_properties_text(path).map_err(|text::FileError { error, .. }| {
         let reason = format!("cannot read the file: {error}");
         let suggestion = match error {
             text::Error::Io(_) => "check that the file exists and is readable by this user",

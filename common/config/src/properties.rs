@@ -4,7 +4,11 @@
 //! backslash at the end of a line continues it; elsewhere it escapes the next character.
 
 use std::iter::Peekable;
+use std::ops::Range;
+use std::path::Path;
 use std::str::Chars;
+
+use util::text;
 
 /// One key and its value, and the line on which it begins, counted from 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +33,24 @@ pub(crate) struct SyntaxError {
     pub(crate) line: usize,
     pub(crate) reason: String,
     pub(crate) suggestion: &'static str,
+}
+
+/// Reads the text of a properties file. Its comments may have any encoding.
+pub fn read_properties_text(path: impl AsRef<Path>) -> Result<String, text::FileError> {
+    text::read_with_comments(path, text::FILE_BYTES_MAX, comments)
+}
+
+pub(crate) fn comments(text: &str) -> Vec<Range<usize>> {
+    let (mut comments, mut start, mut is_continued) = (Vec::new(), 0, false);
+    for line in text.split('\n') {
+        if !is_continued && line.trim_start().starts_with(['#', '!']) {
+            comments.push(start..start + line.len());
+        } else {
+            is_continued = ends_with_continuation(line);
+        }
+        start += line.len() + 1;
+    }
+    comments
 }
 
 pub(crate) fn parse(text: &str) -> (Vec<Property>, Vec<SyntaxError>) {

@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_of_a_secret_in_other_encodings_match_and_sign_with_their_exact_bytes() {
+    fn copies_of_a_text_secret_match_however_they_are_saved() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = |bytes: &[u8]| {
             std::fs::write(file.path(), bytes).unwrap();
@@ -347,18 +347,24 @@ mod tests {
                 windows.into(),
             ];
             for bytes in &copies {
-                // Simulate an older server, which accepts only the exact bytes of its secret file.
-                let (upgraded, older) = (read(bytes), Secret::new(bytes).unwrap());
-                assert!(admits(&upgraded, &older) && admits(&older, &upgraded), "{bytes:?}");
+                // A server of 0.5.0 signs with the exact bytes of its file, and accepts the text.
+                let [exact, plain] =
+                    [&bytes[..], text.as_bytes()].map(|it| Secret::new(it).unwrap());
+                let upgraded = read(bytes);
+                assert!(admits(&upgraded, &exact) && admits(&plain, &upgraded), "{bytes:?}");
                 assert!(copies.iter().all(|other| admits(&upgraded, &read(other))), "{bytes:?}");
                 assert!(!admits(&upgraded, &read("\u{feff}0123456789abcdeX".as_bytes())));
             }
         }
-        let binary = read(b"\x01\x80 0123456789\rabcdef");
-        assert!(admits(&binary, &binary));
-        assert!(!admits(&binary, &read(b"\x01\x80 0123456789\nabcdef")));
-        let short = read("\u{feff}0123456789abc".as_bytes());
-        assert!(admits(&short, &short));
+        // Binary, not ASCII, and too short without its byte order mark.
+        let binary = b"\x01\x80 0123456789\rabcdef";
+        let [foreign, short] =
+            ["\u{feff}0123456789abcdeü", "\u{feff}0123456789abc"].map(str::as_bytes);
+        for bytes in [binary, foreign, short] {
+            let (secret, exact) = (read(bytes), Secret::new(bytes).unwrap());
+            assert!(admits(&secret, &exact) && admits(&exact, &secret), "{bytes:?}");
+        }
+        assert!(!admits(&read(binary), &read(b"\x01\x80 0123456789\nabcdef")));
     }
 
     #[test]

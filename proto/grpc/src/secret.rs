@@ -3,8 +3,8 @@
 //! Tokens are signed with the primary secret in `FILE`. Those signed with `FILE.next` or `FILE.previous`
 //! are accepted too, so no step of a rotation has to change two files at once.
 //!
-//! The signing key is the file's bytes, including any byte order mark, because older servers accept
-//! nothing else. Tokens signed with another encoding of the same text are accepted too.
+//! The key of an ASCII secret is its text, so a byte order mark and line ends do not matter. The key
+//! of any other secret is its bytes.
 
 use std::path::Path;
 use std::sync::{Arc, RwLock, RwLockReadGuard, Weak};
@@ -107,54 +107,30 @@ impl fmt::Debug for Secret {
 fn read_keys(path: &Path) -> Result<Vec<Key>, SecretError> {
     let mut keys = Vec::new();
     for extension in ["next", "previous"] {
-        match read_key(&path.with_added_extension(extension)) {
+        match read_file(&path.with_added_extension(extension)) {
             Err(SecretError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => {}
-            key => keys.push(key?),
+            read => keys.extend(read?),
         }
     }
     // Read the primary secret file after `FILE.next`. In the opposite order, renaming `FILE.next`
     // to `FILE` between the two reads would make both miss the new secret.
-    keys.insert(0, read_key(path)?);
-    for copy in keys.iter().flat_map(|key| encoding_variants(key)).collect::<Vec<_>>() {
-        if !keys.contains(&copy) {
-            keys.push(copy);
-        }
-    }
-    Ok(keys)
+    Ok([read_file(path)?, keys].concat())
 }
 
-/// The variants of a text secret as an editor or a shell may save it, with other encodings and line
-/// endings. Empty for a binary secret.
-fn encoding_variants(original: &[u8]) -> Vec<Key> {
-    // Trimming ASCII white space from a UTF-16BE file removes only one byte of its final two-byte
-    // newline. Ignore the leftover byte when decoding.
-    let is_cut = original.starts_with(&[0xfe, 0xff]) && original.len() % 2 == 1;
-    let text = text::decode(&original[..original.len() - usize::from(is_cut)]).unwrap_or_default();
-    let text = text.trim_ascii();
-    let is_text = text.bytes().all(|it| it.is_ascii_graphic() || it.is_ascii_whitespace());
-    if !is_text || text.len() < SECRET_BYTES_MIN {
-        return Vec::new();
-    }
-    let mut files: Vec<Vec<u8>> = Vec::new();
-    for line_end in ["\n", "\r\n"] {
-        for last in ["", line_end] {
-            let plain = text.replace('\n', line_end) + last;
-            let marked = format!("\u{feff}{plain}");
-            let utf16 = [u16::to_le_bytes, u16::to_be_bytes]
-                .map(|order| marked.encode_utf16().flat_map(order).collect());
-            files.extend([plain.into_bytes(), marked.into_bytes()].into_iter().chain(utf16));
-        }
-    }
-    files.iter().filter_map(|file| parse_key(file)).collect()
-}
-
-fn read_key(path: &Path) -> Result<Key, SecretError> {
+/// The keys of one file, beginning with the one that signs.
+fn read_file(path: &Path) -> Result<Vec<Key>, SecretError> {
     let name = path.display().to_string();
     let unreadable = |source| SecretError::Read { path: name.clone(), source };
     if std::fs::metadata(path).map_err(unreadable)?.len() > SECRET_BYTES_MAX {
         return Err(SecretError::Length(name));
     }
-    parse_key(&std::fs::read(path).map_err(unreadable)?).ok_or(SecretError::Length(name))
+    let bytes = std::fs::read(path).map_err(unreadable)?;
+    let exact = parse_key(&bytes).ok_or(SecretError::Length(name))?;
+    let is_text = |byte: u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
+    let text = text::decode(&bytes).ok().filter(|it| it.bytes().all(is_text));
+    let text = text.and_then(|it| parse_key(it.as_bytes())).filter(|it| *it != exact);
+    // A server of 0.5.0 accepts the text, but signs with the exact bytes.
+    Ok(text.into_iter().chain([exact]).collect())
 }
 
 fn parse_key(bytes: &[u8]) -> Option<Key> {

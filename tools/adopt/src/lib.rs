@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 pub use self::findings::Report;
 pub use self::kafka_config::KafkaConfig;
-use self::kafka_config::{is_kraft, log_dirs, read};
+use self::kafka_config::{is_kraft, log_dirs, read_as_janus, read_as_kafka};
 pub use self::snapshot::ClientVisibleSnapshot;
 pub use self::target::ReplacementServers;
 
@@ -52,8 +52,7 @@ pub async fn prepare(config: &KafkaConfig, target: &ReplacementServers) -> Resul
 /// Gives a stopped Janus server's directories back to Kafka. `file` configures the Janus broker or,
 /// for a return to KRaft, the Kafka server. `connect` overrides its `zookeeper.connect`.
 pub async fn undo(file: &Path, connect: Option<&str>, dry_run: bool) -> Result<Report> {
-    let properties = read(file)?;
-    if is_kraft(&properties) {
+    if read_as_kafka(file).is_ok_and(|it| is_kraft(&it)) {
         let kafka = KafkaConfig { file: file.to_owned(), ..KafkaConfig::default() }.properties()?;
         // Roll back to KRaft only if a KRaft metadata log exists. `process.roles` alone is not
         // enough, because a Janus broker's configuration may also set it.
@@ -63,5 +62,5 @@ pub async fn undo(file: &Path, connect: Option<&str>, dry_run: bool) -> Result<R
             return kraft::Node::new(kafka)?.undo(dry_run);
         }
     }
-    zookeeper::undo(file, properties, connect, dry_run).await
+    zookeeper::undo(file, read_as_janus(file)?, connect, dry_run).await
 }

@@ -99,7 +99,8 @@ impl Servers {
                 0,
                 &mut files,
             )?;
-            let contents = text::read(config).map_err(|it| Error::io("read", config)(it.into()))?;
+            let contents = config::read_properties_text(config)
+                .map_err(|it| Error::io("read", config)(it.into()))?;
             files.extend(kerberos_files(&server.load()?, &contents));
             let lines = contents.lines().filter(|it| !it.trim_start().starts_with(['#', '!']));
             let variables = config::environment().filter(|(name, _)| name.starts_with("KAFKA_"));
@@ -115,8 +116,8 @@ impl Servers {
 fn kerberos_files(settings: &Settings, configuration: &str) -> Vec<PathBuf> {
     const MODULE: &str = "Krb5LoginModule";
     // Saving the JAAS file reports that it is unreadable.
-    let jaas = settings.get(setting!("janus.jaas.file")).and_then(|it| text::read(it).ok());
-    let jaas = jaas.unwrap_or_default();
+    let jaas = settings.get(setting!("janus.jaas.file")).and_then(|it| fs::read(it).ok());
+    let jaas = text::decode_lossy(&jaas.unwrap_or_default());
     let variables = Vec::from_iter(config::environment());
     let texts = [&*jaas, configuration].into_iter().chain(variables.iter().map(|it| &*it.1));
     if !texts.into_iter().any(|it| it.contains(MODULE)) {

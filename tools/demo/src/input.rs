@@ -172,12 +172,6 @@ pub fn validate_and_detect_formats(
         let lines = util::words::plain_count_with_noun(lines, "line");
         summary.remarks.push(format!("{lines} above the header skipped"));
     }
-    if let Some(line) = rows.windows_1252_line() {
-        summary.remarks.push(format!(
-            "line {line} is not UTF-8 and is read as Windows-1252; if names look wrong, save the \
-             file as UTF-8"
-        ));
-    }
     plan.summary = summary;
     Ok(plan)
 }

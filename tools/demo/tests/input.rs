@@ -307,5 +307,5 @@ fn ambiguous_and_inconsistent_input_is_rejected_with_its_cause() {
         let error = validation_error(&format!("customer;date;amount;note\n1;{rows}\n"), None);
         assert!(expected.iter().all(|part| error.contains(part)), "{error}");
     }
-    assert!(validation_error("PK\x03\x04", None).contains("Office document"));
+    assert!(validation_error("PK\x03\x04\x14\0", None).contains("binary file"));
 }

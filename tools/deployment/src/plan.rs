@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use config::{PropertiesFile, Settings};
 use health::Role;
+use util::UsageError;
 use util::words::list;
-use util::{UsageError, text};
 
 use crate::check::check_host_files;
 use crate::description::Deployment;
@@ -267,5 +267,5 @@ fn parse(path: &Path, text: &str) -> Result<PropertiesFile, UsageError> {
 }
 
 fn read(path: &Path) -> Result<Option<String>> {
-    Ok(path.exists().then(|| text::read(path)).transpose()?)
+    Ok(path.exists().then(|| config::read_properties_text(path)).transpose()?)
 }

@@ -8,7 +8,6 @@ use anyhow::{Context, Result, bail};
 use config::directory::ClusterId;
 use deployment::format::format_server;
 use health::{Role, ServerId};
-use util::text;
 
 use super::environment::Environment;
 use super::state::{ClusterState, Server, endpoints, lock};
@@ -56,7 +55,7 @@ impl LocalCluster {
         let sibling = state.of_role(Role::Broker).next();
         let text = match sibling.map(|it| it.id.properties_path(&self.data)) {
             Some(path) => {
-                let text = text::read(&path)?;
+                let text = config::read_properties_text(&path)?;
                 properties::derive_for_new_broker(
                     &text,
                     server,

@@ -57,7 +57,7 @@ impl LocalCluster {
 
     fn configured_bucket(&self, state: &ClusterState) -> Option<String> {
         state.of_role(Role::Broker).find_map(|broker| {
-            let text = util::text::read(broker.id.properties_path(&self.data)).ok()?;
+            let text = config::read_properties_text(broker.id.properties_path(&self.data)).ok()?;
             Some(config::PropertiesFile::parse(&text).ok()?.get(BUCKET_SETTING)?.to_owned())
         })
     }

@@ -12,7 +12,7 @@ use config::set_in_text;
 use fault_injection::preload::ROUTES;
 use fault_injection::{ConnectRetries, Network};
 use health::{Role, ServerId};
-use util::{UsageError, text};
+use util::UsageError;
 
 use super::LocalCluster;
 use super::state::{ClusterState, Server, zookeeper_ports};
@@ -73,7 +73,7 @@ impl LocalCluster {
                 }
             }
             let path = from.id.properties_path(&self.data);
-            let text = text::read(&path)?;
+            let text = config::read_properties_text(&path)?;
             let mut text = set_in_text(&text, "janus.peer.address.map", &peers.join(","));
             // Put the proxy addresses directly into `controller.quorum.bootstrap.servers`. Its
             // entries have no node IDs, so `janus.peer.address.map` cannot redirect them.

@@ -10,8 +10,8 @@ use deployment::keys::{key_applies_to_role, without_unit};
 use deployment::secure::{self, SecurityFiles, write_private};
 use health::{Mode, Role, ServerId};
 use metadata::features::Levels;
+use util::UsageError;
 use util::words::plain_count_with_noun;
-use util::{UsageError, text};
 
 use super::brokers::base_port;
 use super::environment::Environment;
@@ -313,7 +313,8 @@ impl LocalCluster {
             for (key, value) in &options.set {
                 if key_applies_to_role(key, server.id.role) {
                     let path = server.id.properties_path(&self.data);
-                    let mut file = config::PropertiesFile::parse(&text::read(&path)?)?;
+                    let mut file =
+                        config::PropertiesFile::parse(&config::read_properties_text(&path)?)?;
                     // Also replace the setting's variants in other units (such as `.ms` and
                     // `.hours`), which could take precedence.
                     let is_replaced = |other: &&str| {

@@ -13,7 +13,6 @@ use metadata::switch::{FIRST_GENERATION, StoreHint};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::process::Command;
-use util::text;
 
 use super::state::{ClusterState, Server, lock};
 use super::{LocalCluster, find_binaries_directory, ports, properties, zookeeper};
@@ -93,7 +92,7 @@ impl LocalCluster {
         let mut outdated = Vec::new();
         for server in state.of_role(Role::Controller) {
             let path = server.id.properties_path(&self.data);
-            let text = text::read(&path)?;
+            let text = config::read_properties_text(&path)?;
             let right = properties::metadata_store_setting(&state);
             let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
             let before = outdated.len();

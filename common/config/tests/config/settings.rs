@@ -228,7 +228,7 @@ fn server_and_client_properties_are_read_as_editors_save_them() {
     let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
     let saved: [Vec<u8>; 4] = [
         text.replace('\n', "\r").into(),
-        text.chars().map(|it| u8::try_from(it).unwrap()).collect(),
+        b"node.id=1\n# Gr\xfc\xdfe\nbroker.rack=S\\\n  \xc3\xbcd\n".into(),
         windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
         windows.into(),
     ];
@@ -240,6 +240,22 @@ fn server_and_client_properties_are_read_as_editors_save_them() {
         assert_eq!(settings.source(setting!("broker.rack")), Source::File { line: 3 });
         let client = config::client_properties::read(file.path()).unwrap();
         assert_eq!((&*client["node.id"], &*client["broker.rack"]), ("1", "Süd"));
+    }
+}
+
+#[test]
+fn a_byte_that_is_not_utf8_is_rejected_outside_of_comments() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (bytes, position) in [
+        (&b"# \xfc\\\nbroker.rack=S\xfcd"[..], "line 2, column 14"),
+        (b"node.id=1\nbroker.rack=a # \xfc", "line 2, column 17"),
+        (b"broker.rack=a\\\n# \xfc", "line 2, column 3"),
+    ] {
+        std::fs::write(file.path(), bytes).unwrap();
+        let server = Settings::load(file.path(), &[], std::iter::empty()).unwrap_err().to_string();
+        let client = config::client_properties::read(file.path()).unwrap_err().to_string();
+        let expected = format!("{position} is not valid UTF-8; save the file as UTF-8");
+        assert!(server.contains(&expected) && client.contains(&expected), "{server}\n{client}");
     }
 }
 

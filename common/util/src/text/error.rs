@@ -3,8 +3,6 @@
 use std::path::PathBuf;
 use std::{fmt, io};
 
-use super::encoding::Encoding;
-
 /// A place in a text. Both numbers start at 1, and the column counts characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
@@ -21,12 +19,13 @@ pub enum Error {
     TooLarge { bytes_max: u64 },
     #[error("line {line} is longer than {bytes_max} bytes; check that it is the right file")]
     LineTooLong { line: u64, bytes_max: usize },
-    #[error("{at} has a zero byte, so this is not a text file; save it as UTF-8 text")]
+    #[error(
+        "{at} has a zero byte, so this is a binary file, or UTF-16 without a byte order mark; save \
+         it as UTF-8 text"
+    )]
     Binary { at: Position },
-    #[error("{at} is not valid {encoding}; the file may be truncated, or mix encodings")]
-    Malformed { at: Position, encoding: Encoding },
-    #[error("the input is {format}, which is not supported; save it as UTF-8 text")]
-    Unsupported { format: &'static str },
+    #[error("{at} is not valid {encoding}; save the file as UTF-8 text")]
+    Malformed { at: Position, encoding: &'static str },
 }
 
 /// An [`Error`] with the file in which it occurred.
@@ -43,7 +42,7 @@ impl Error {
         match self {
             Self::LineTooLong { line, .. } => Some(*line),
             Self::Binary { at } | Self::Malformed { at, .. } => Some(at.line),
-            Self::Io(_) | Self::TooLarge { .. } | Self::Unsupported { .. } => None,
+            Self::Io(_) | Self::TooLarge { .. } => None,
         }
     }
 }
@@ -67,6 +66,15 @@ impl From<Error> for io::Error {
             Error::Io(error) => error,
             other => Self::new(io::ErrorKind::InvalidData, other),
         }
+    }
+}
+
+impl Position {
+    /// The position of the character that follows `text`, which begins at line `first_line`.
+    pub(super) fn after(text: &str, first_line: u64) -> Self {
+        let last = text.rsplit('\n').next().unwrap_or_default();
+        let line = first_line + text.matches('\n').count() as u64;
+        Self { line, column: last.chars().count() as u64 + 1 }
     }
 }
 

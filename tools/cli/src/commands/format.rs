@@ -10,7 +10,7 @@ use config::directory::{ClusterId, DirectoryError};
 use config::{set_in_text, setting};
 use deployment::format::{format_directory, load, random_cluster_id};
 use metadata::features::{JANUS_VERSION, SECURITY};
-use util::{UsageError, text};
+use util::UsageError;
 
 use crate::arguments::GlobalOptions;
 use crate::commands::features::PinnedFeatures;
@@ -141,7 +141,7 @@ fn write_voters(config: &Path, controllers: &str) -> Result<()> {
         ))
         .into());
     }
-    let text = text::read(config)?;
+    let text = config::read_properties_text(config)?;
     util::atomic_file::save(config, set_in_text(&text, VOTERS, controllers).as_bytes())
         .with_context(|| format!("write {}", config.display()))
 }

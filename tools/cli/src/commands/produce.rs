@@ -49,7 +49,7 @@ pub(crate) struct Produce {
     /// Read lines from a file instead of stdin
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// How to read the input [default: text for a text file, bytes for stdin, pipes and binary files]
+    /// How to read the input [default: text for a regular file, bytes for stdin and pipes]
     #[arg(long, value_name = "KIND", value_enum)]
     read_as: Option<ReadAs>,
     /// Split each line into key and value at the first occurrence of C; use \t for a tab
@@ -223,9 +223,8 @@ impl Produce {
         let producer: ThreadedProducer<DeliveryContext> =
             config.create_with_context(deliveries.clone()).context("cannot create the producer")?;
         let counts = &deliveries.0;
-        let separator = self.key_separator.as_deref().unwrap_or_default();
         let warn = move |warning| output.warn(warning);
-        let mut input = Input::open(self.file.as_deref(), self.read_as, separator, warn)?;
+        let mut input = Input::open(self.file.as_deref(), self.read_as, warn)?;
         transaction.map_or(Ok(()), |it| it.begin(&producer, limit))?;
         let mut line = Vec::new();
         while counts.failure.get().is_none() && input.read_line(&mut line)? {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use unicode_normalization::UnicodeNormalization;
-use util::text::{self, Encoding, Lines};
+use util::text::{self, Lines};
 use util::words::plain_count_with_noun;
 
 use super::InputError;
@@ -130,14 +130,6 @@ impl RowReader {
         Ok(RowReader { source: RowSource::Csv { reader, delimiter }, names, peeked: None })
     }
 
-    /// The number of the first line that was not valid UTF-8 and was decoded as Windows-1252.
-    pub(super) fn windows_1252_line(&self) -> Option<u64> {
-        match &self.source {
-            RowSource::Csv { reader, .. } => reader.get_ref().windows_1252_line,
-            RowSource::Ndjson(feed) => feed.windows_1252_line,
-        }
-    }
-
     pub(super) fn peek(&mut self) -> Result<Option<&Row>, InputError> {
         self.peeked = self.next_row()?;
         Ok(self.peeked.as_ref())
@@ -182,7 +174,6 @@ impl RowReader {
 struct LineReader {
     path: PathBuf,
     lines: Lines<File>,
-    windows_1252_line: Option<u64>,
     unread: Cursor<String>,
     is_ended: bool,
     /// The line number at which the current row began, and the row's size so far in bytes.
@@ -194,7 +185,6 @@ impl LineReader {
         Ok(LineReader {
             path: path.to_owned(),
             lines: open_lines(path)?,
-            windows_1252_line: None,
             unread: Cursor::default(),
             is_ended: false,
             row: None,
@@ -202,11 +192,7 @@ impl LineReader {
     }
 
     fn next_line(&mut self) -> Result<Option<String>, text::Error> {
-        let line = self.lines.next_line()?.map(str::to_owned);
-        if self.lines.encoding() == Encoding::Windows1252 {
-            self.windows_1252_line.get_or_insert(self.lines.line_number());
-        }
-        Ok(line)
+        Ok(self.lines.next_line()?.map(str::to_owned))
     }
 
     fn error(&self, line: u64, problem: String) -> InputError {

@@ -200,10 +200,7 @@ fn parse_reply(line: &[u8]) -> Option<(u64, Reply)> {
 /// Decodes a field of the agent: a dot, so that it is never empty, and base64.
 pub(super) fn decode(field: &str) -> Option<String> {
     let bytes = BASE64_STANDARD.decode(field.strip_prefix('.')?).ok()?;
-    Some(
-        util::text::decode(&bytes)
-            .map_or_else(|_| String::from_utf8_lossy(&bytes).into(), Into::into),
-    )
+    Some(util::text::decode_lossy(&bytes))
 }
 
 /// The end of a program's error output, where it says why it failed.

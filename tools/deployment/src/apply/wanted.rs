@@ -209,7 +209,7 @@ impl Wanted {
 }
 
 pub(super) fn properties(files: &Files, role: Role) -> Option<PropertiesFile> {
-    PropertiesFile::parse(&util::text::decode(files.get(file_name(role))?).ok()?).ok()
+    PropertiesFile::parse(&util::text::decode_lossy(files.get(file_name(role))?)).ok()
 }
 
 fn with_store_of(mut file: PropertiesFile, other: &PropertiesFile) -> PropertiesFile {

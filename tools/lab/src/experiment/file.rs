@@ -4,17 +4,21 @@ use std::path::Path;
 
 use serde::{Deserialize, Deserializer, de};
 use toml::{Table, Value};
+use toml_parser::Source;
+use toml_parser::lexer::TokenKind;
 use util::text;
 
 use super::hints::{Origin, explain};
 use super::workload::is_secret;
 use super::{Experiment, Properties, WorkloadConfig};
 
+const LIST_HINT: &str = "; run `janus lab list` to list built-in experiments";
+
 /// An error in reading or validating an experiment file.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// The file is missing, or is not text.
-    #[error("{0}; run `janus lab list` to list built-in experiments")]
+    #[error("{0}{hint}", hint = if .0.is_not_found() { LIST_HINT } else { "" })]
     Unreadable(#[from] text::FileError),
     /// The experiment is invalid with these overrides.
     #[error("{name} with {overrides}: {reason}")]
@@ -41,7 +45,7 @@ pub enum FileError {
 impl Experiment {
     /// Reads an experiment file. Returns the experiment and its source text.
     pub fn read(path: &Path) -> Result<(Self, String), FileError> {
-        let text = text::read(path)?;
+        let text = read_toml_text(path)?;
         let mut experiment = Self::parse(&path.display().to_string(), &text)?;
         experiment.name =
             path.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
@@ -93,6 +97,14 @@ impl Experiment {
         let mut all = all.into_iter().zip(PROPERTIES);
         all.find_map(|(properties, prefix)| Some((properties, key.strip_prefix(prefix)?)))
     }
+}
+
+/// Reads the text of a TOML file. Its comments may have any encoding.
+pub(crate) fn read_toml_text(path: &Path) -> Result<String, text::FileError> {
+    text::read_with_comments(path, text::FILE_BYTES_MAX, |text| {
+        let comments = Source::new(text).lex().filter(|it| it.kind() == TokenKind::Comment);
+        comments.map(|it| it.span().start()..it.span().end()).collect()
+    })
 }
 
 /// The key prefixes of the experiment sections that hold Kafka properties. The order must match

@@ -26,8 +26,8 @@ pub use builtin::{
 };
 pub use fault::{BlockedDirection, DiskFault, Fault, FaultDuration, FaultKind, SwitchStep};
 pub use fault_target::{FaultTarget, TargetPartition};
-pub(crate) use file::toml_error;
 pub use file::{FileError, line_of_key};
+pub(crate) use file::{read_toml_text, toml_error};
 pub use properties::{Acks, Properties};
 pub use sweep::{Metric, Sweep};
 pub use topology::RegionTopology;

@@ -96,6 +96,18 @@ fn a_file_from_a_windows_editor_is_read() {
 }
 
 #[test]
+fn a_byte_that_is_not_utf8_is_accepted_only_in_a_comment() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let read = |start: &[u8]| {
+        std::fs::write(file.path(), [start, FAULT.as_bytes()].concat()).unwrap();
+        Experiment::read(file.path()).map(|(it, _)| it.about).map_err(|it| it.to_string())
+    };
+    assert_eq!(read(b"# caf\xe9\nabout = 'a' # caf\xe9\n").unwrap(), "a");
+    let error = read(b"about = \"\"\"\n# caf\xe9\"\"\"\n").unwrap_err();
+    assert!(error.contains("line 2, column 6 is not valid UTF-8"), "{error}");
+}
+
+#[test]
 fn settings_that_would_make_a_report_wrong_are_rejected_by_name() {
     let prefixed = parse("", &[("load.client.topic.acks", "0")]).unwrap();
     assert_eq!(prefixed.load.acks(), Acks::None);

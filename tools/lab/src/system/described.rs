@@ -35,10 +35,9 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tokio::process::Command;
 use util::locks::lock;
-use util::text;
 
 use super::{DetectionTimeout, FaultCapabilities, Signal, SystemUnderTest};
-use crate::experiment::toml_error;
+use crate::experiment::{read_toml_text, toml_error};
 
 /// How long a command may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
@@ -107,7 +106,7 @@ impl ExternalCluster {
     /// names its own.
     pub fn read(path: &Path, credentials: &Credentials) -> Result<Self> {
         let shown = path.display();
-        let text = text::read(path)?;
+        let text = read_toml_text(path)?;
         let file: ClusterDescriptionToml =
             toml::from_str(&text).map_err(|error| toml_error(&shown.to_string(), &text, &error))?;
         if file.pause.is_some() != file.resume.is_some() {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::ValueEnum;
-use util::text::{self, Encoding, Lines};
+use util::text::{self, Lines};
 
 /// The maximum line length, far above the brokers' default record limit of 1 MiB.
 pub(super) const LINE_BYTES_MAX: u64 = 64 << 20;
@@ -34,12 +34,11 @@ enum Source {
 }
 
 impl Input {
-    /// Opens the input. Without `read_as`, a regular file is read as text unless it is binary, and
-    /// any other input as bytes.
+    /// Opens the input. Without `read_as`, a regular file is read as text, and any other input as
+    /// bytes.
     pub(super) fn open(
         path: Option<&Path>,
         read_as: Option<ReadAs>,
-        key_separator: &str,
         warn: impl Fn(String) + 'static,
     ) -> Result<Self> {
         let Some(path) = path else { return Ok(Self::new(Box::new(io::stdin()), read_as, warn)) };
@@ -49,19 +48,10 @@ impl Input {
             return Ok(Self::new(Box::new(file), read_as, warn));
         }
         // Validate the whole file first, so that no record is produced if its last line is invalid.
-        let binary = first_binary_line(&file, key_separator, read_as.is_none());
-        let binary = binary.map_err(add_read_as_hint).with_context(context)?;
+        let mut lines = Lines::new(&file, LINE_BYTES_MAX as usize);
+        while lines.next_line().map_err(add_read_as_hint).with_context(context)?.is_some() {}
         file.rewind().with_context(context)?;
-        if let Some(line) = binary {
-            warn(format!(
-                "line {line} of {} has control characters, so the file is produced as exact bytes; \
-                 choose with --read-as",
-                path.display()
-            ));
-        }
-        let chosen = if binary.is_some() { ReadAs::Bytes } else { ReadAs::Text };
-        let may_warn = read_as.is_none() && binary.is_none();
-        Ok(Self { may_warn, ..Self::new(Box::new(file), Some(chosen), warn) })
+        Ok(Self::new(Box::new(file), Some(ReadAs::Text), warn))
     }
 
     fn new(
@@ -85,13 +75,6 @@ impl Input {
                     lines.next_line().map_err(add_read_as_hint).context("cannot read the input")?;
                 let Some(text) = next else { return Ok(false) };
                 line.extend_from_slice(text.as_bytes());
-                if lines.encoding() == Encoding::Windows1252 && std::mem::take(&mut self.may_warn) {
-                    (self.warn)(format!(
-                        "line {} is not UTF-8 and is converted from Windows-1252; --read-as bytes \
-                         keeps the exact bytes",
-                        lines.line_number()
-                    ));
-                }
                 Ok(true)
             }
             Source::Bytes(reader) => {
@@ -113,30 +96,6 @@ impl Input {
                 }
                 Ok(read > 0)
             }
-        }
-    }
-}
-
-/// Checks that a file decodes as text. If `may_be_binary`, returns the number of the first line
-/// with a control character that suggests binary data.
-fn first_binary_line(
-    file: &File,
-    key_separator: &str,
-    may_be_binary: bool,
-) -> Result<Option<u64>, text::Error> {
-    let is_binary = |byte: u8| {
-        byte < b' ' && !b"\t\x0c\x1b".contains(&byte) && !key_separator.as_bytes().contains(&byte)
-    };
-    let mut lines = Lines::new(file, LINE_BYTES_MAX as usize);
-    loop {
-        let has_control = match lines.next_line() {
-            Ok(Some(line)) => may_be_binary && line.bytes().any(is_binary),
-            Ok(None) => return Ok(None),
-            Err(text::Error::Binary { at }) if may_be_binary => return Ok(Some(at.line)),
-            Err(error) => return Err(error),
-        };
-        if has_control && matches!(lines.encoding(), Encoding::Utf8 | Encoding::Windows1252) {
-            return Ok(Some(lines.line_number()));
         }
     }
 }
@@ -171,7 +130,7 @@ mod tests {
         let warn = move |warning| sender.send(warning).unwrap();
         let mut input = match is_piped {
             true => Input::new(Box::new(file.reopen()?), read_as, warn),
-            false => Input::open(Some(file.path()), read_as, "\x01", warn)?,
+            false => Input::open(Some(file.path()), read_as, warn)?,
         };
         let (mut lines, mut line) = (Vec::new(), Vec::new());
         while input.read_line(&mut line)? {
@@ -210,24 +169,21 @@ mod tests {
             assert!(piped == joined_lines(&bytes) && warning.contains(cause), "{warning}");
         }
         assert_eq!(read(b"k\x01a\r\n", false, None).unwrap().0, b"k\x01a");
-        let (lines, warning) = read(b"a\n\x80\n\x80", false, None).unwrap();
-        assert_eq!((lines, warning.matches("Windows-1252").count()), ("a|€|€".into(), 1));
     }
 
     #[test]
-    fn binary_input_keeps_every_byte() {
-        for bytes in [&b"a\r\n\xff\r\n\0\r"[..], b"a\r\n\x08\x96\r\n"] {
+    fn a_file_that_is_not_text_is_rejected_before_its_first_line_unless_read_as_bytes() {
+        for (bytes, cause) in [
+            (&b"a\r\n\0\r\n\xff\r"[..], "line 2, column 1 has a zero byte"),
+            (b"a\r\n\x08\x96\r\n", "line 2, column 2 is not valid UTF-8"),
+            (b"\xff\xfea\0\n\0b", "line 2, column 1 is not valid UTF-16"),
+        ] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(file.path(), bytes).unwrap();
+            let error = format!("{:#}", Input::open(Some(file.path()), None, drop).err().unwrap());
+            assert!(error.contains(cause) && error.contains("--read-as bytes"), "{error}");
+            assert_eq!(read(bytes, false, Some(ReadAs::Bytes)).unwrap().0, joined_lines(bytes));
             assert_eq!(read(bytes, true, None).unwrap().0, joined_lines(bytes));
-            let (lines, warning) = read(bytes, false, None).unwrap();
-            assert!(lines == joined_lines(bytes) && warning.contains("exact bytes"), "{warning}");
         }
-    }
-
-    #[test]
-    fn a_truncated_file_is_rejected_before_its_first_line() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(file.path(), b"\xff\xfea\0\n\0b").unwrap();
-        let error = format!("{:#}", Input::open(Some(file.path()), None, "", drop).err().unwrap());
-        assert!(error.contains("line 2, column 1 is not valid UTF-16"), "{error}");
     }
 }
