@@ -211,7 +211,7 @@ impl ClusterImage {
                 hash.update(bytes);
             }
         }
-        hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(hash.finalize())
     }
 
     fn singleton_records(&self) -> impl Iterator<Item = Record> {

@@ -1,10 +1,10 @@
 //! Decides whether a replica fits into a log directory before it is re-replicated or moved there.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 use metadata::healing::free_space_margin;
 use partition_log::{DiskSpace, reserve};
+use util::words;
 
 /// Re-replicating a lost log must leave the disk size divided by this number free, so that the
 /// other logs can grow.
@@ -30,9 +30,9 @@ pub(super) enum LogCopyPurpose {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "it needs {}, but log directory {} can spare only {}",
-    ByteSize(*.needed_bytes),
+    words::bytes(*.needed_bytes),
     .directory.display(),
-    ByteSize(*.spare_bytes)
+    words::bytes(*.spare_bytes)
 )]
 pub struct NoSpace {
     directory: PathBuf,
@@ -118,21 +118,6 @@ pub(super) fn reserve_in_first_fitting(
     Err(errors.into_iter().max_by_key(|it| it.spare_bytes).expect("there is a candidate"))
 }
 
-/// Formats a byte count in the largest binary unit in which the value is at least 10.
-pub(super) struct ByteSize(pub(super) u64);
-
-impl fmt::Display for ByteSize {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let units = [(30u32, "GiB"), (20, "MiB"), (10, "KiB")];
-        match units.into_iter().find(|(shift, _)| self.0 >> *shift >= 10) {
-            Some((shift, unit)) => {
-                write!(f, "{:.1} {unit}", self.0 as f64 / (1u64 << shift) as f64)
-            }
-            None => write!(f, "{} bytes", self.0),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -184,7 +169,7 @@ mod tests {
         assert_eq!(reserve_in_first_fitting(&mut budgets, &[1, 0], 300), Ok(1));
         assert_eq!(reserve_in_first_fitting(&mut budgets, &[1, 0], 300), Ok(0));
         let error = reserve_in_first_fitting(&mut budgets, &[0, 1], 20 << 20).unwrap_err();
-        let expected = "it needs 20.0 MiB, but log directory /a can spare only 100 bytes";
+        let expected = "it needs 21 MB, but log directory /a can spare only 100 B";
         assert_eq!(error.to_string(), expected);
     }
 }

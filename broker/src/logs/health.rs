@@ -20,7 +20,7 @@ use mutants::RecoveryPath;
 use partition_log::{DiskSpace, FileSystem, Host, StorageError, reserve};
 use tokio::sync::watch;
 
-use super::budget::{ByteSize, LogCopyPurpose, SpaceBudget};
+use super::budget::{LogCopyPurpose, SpaceBudget};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum LogDirState {
@@ -263,7 +263,8 @@ impl DiskHealth {
             return;
         }
         mutants::mark_reached(RecoveryPath::DirectoryFull);
-        let (path, needed) = (self.directories[directory].display(), ByteSize(needed_bytes));
+        let (path, needed) =
+            (self.directories[directory].display(), util::words::bytes(needed_bytes));
         if self.status.borrow().is_read_only() {
             tracing::error!(
                 "{error}: log directory {path} is full; this broker is fenced until {needed} are \

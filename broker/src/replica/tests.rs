@@ -582,7 +582,7 @@ async fn a_follower_stays_halted_while_its_records_do_not_fit_into_a_stray() {
     broker.partition().truncate_diverging_or_halt(1, 0, 4, LeaderLogStart::default()).unwrap_err();
     FREE_BYTES.set(100);
     let error = broker.commands().resume_halted_follower((ID, 0)).unwrap_err().to_string();
-    assert!(error.contains("can spare only 100 bytes"), "{error}");
+    assert!(error.contains("can spare only 100 B"), "{error}");
     assert_eq!((broker.high_watermark_and_log_end(), broker.strays()), ((10, 10), Vec::new()));
     FREE_BYTES.set(9_000);
     broker.commands().resume_halted_follower((ID, 0)).unwrap();

@@ -40,7 +40,7 @@ pub fn random_salt() -> Vec<u8> {
 }
 
 pub(crate) fn random_nonce() -> String {
-    random_salt().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(random_salt())
 }
 
 /// The server's state in a SCRAM exchange, after it has sent its challenge.

@@ -103,8 +103,7 @@ fn format_attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
         return Some(format!("{keyword}={}", escape(&value)));
     }
     let der = attribute.attr_value().to_der_vec().ok()?;
-    let hex: String = der.iter().map(|byte| format!("{byte:02x}")).collect();
-    Some(format!("{}=#{hex}", keyword.unwrap_or(&oid)))
+    Some(format!("{}=#{}", keyword.unwrap_or(&oid), hex::encode(der)))
 }
 
 fn decode_string(value: &Any<'_>) -> Option<String> {

@@ -108,8 +108,7 @@ impl Credentials {
 
     fn token(&self) -> Option<String> {
         let (secret, cluster_id, peer) = self.signer.as_ref()?;
-        let mac = mac(&secret.primary(), cluster_id, *peer).finalize().into_bytes();
-        let mac: String = mac.iter().map(|byte| format!("{byte:02x}")).collect();
+        let mac = hex::encode(mac(&secret.primary(), cluster_id, *peer).finalize().into_bytes());
         Some(format!("{}:{}:{mac}", peer.role.as_str(), peer.node_id))
     }
 }
@@ -159,7 +158,8 @@ impl AuthGuard {
 
     fn verify_token(&self, secret: &Secret, token: &str) -> Option<(Peer, SecretHandle)> {
         let mut parts = token.split(':');
-        let (role, node_id, sent) = (parts.next()?, parts.next()?, unhex(parts.next()?)?);
+        let (role, node_id, sent) =
+            (parts.next()?, parts.next()?, hex::decode(parts.next()?).ok()?);
         let role = [Role::Broker, Role::Controller, Role::Tool]
             .into_iter()
             .find(|known| known.as_str() == role)?;
@@ -222,13 +222,6 @@ fn mac(key: &[u8], cluster_id: &str, peer: Peer) -> Hmac<Sha256> {
         mac.update(&[0]);
     }
     mac
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    if text.len() != 2 * <Sha256 as sha2::Digest>::output_size() || !text.is_ascii() {
-        return None;
-    }
-    (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).ok()).collect()
 }
 
 #[cfg(test)]

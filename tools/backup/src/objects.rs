@@ -36,7 +36,7 @@ impl Checksum {
 
 impl fmt::Display for Checksum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -50,9 +50,7 @@ impl TryFrom<String> for Checksum {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let byte = |index: usize| u8::from_str_radix(text.get(2 * index..2 * index + 2)?, 16).ok();
-        let bytes = (0..32).map(byte).collect::<Option<Vec<u8>>>().filter(|_| text.len() == 64);
-        bytes.and_then(|it| it.try_into().ok()).map(Self).ok_or("expected 64 hexadecimal digits")
+        hex::FromHex::from_hex(text).map(Self).map_err(|_| "expected 64 hexadecimal digits")
     }
 }
 

@@ -28,8 +28,8 @@ impl Package {
         let size = read.map_err(|it| UsageError::new(format!("cannot read {shown}: {it}")))?;
         match KINDS.iter().find(|(_, magic)| contents.starts_with(magic)) {
             Some((name, _)) if (size as u64) < BYTES_MAX => {
-                let digits = Sha256::digest(&contents).into_iter().map(|it| format!("{it:02x}"));
-                Ok(Self { name, checksum: digits.collect(), contents: contents.into() })
+                let checksum = hex::encode(Sha256::digest(&contents));
+                Ok(Self { name, checksum, contents: contents.into() })
             }
             _ => Err(UsageError::new(format!(
                 "{shown} is neither the Debian package nor the tarball of Janus"

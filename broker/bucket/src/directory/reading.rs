@@ -63,5 +63,5 @@ fn read(file: File, length: u64) -> io::Result<Bytes> {
 
 /// Inode numbers are reused and modification times are coarse, so a version is a hash of the contents.
 fn to_version(hash: Digest) -> Version {
-    Version(hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+    Version(hex::encode(hash))
 }

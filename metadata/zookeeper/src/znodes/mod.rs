@@ -25,6 +25,7 @@ mod tests;
 use std::sync::Arc;
 
 use metadata::{BrokerId, ConfigResource, ControllerId, TopicPartition};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use security::{QuotaEntity, ResourcePattern};
 
 pub(crate) const CONTROLLER: &str = "/controller";
@@ -224,22 +225,13 @@ pub(crate) fn candidate_path(id: ControllerId) -> String {
 /// Percent-encodes a name for use in a znode path, as Kafka sanitizes names. Valid topic names are
 /// unchanged.
 fn encode_name(name: &str) -> String {
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
     match name {
-        "" => return "%".into(),
-        "." => return "%2E".into(),
-        ".." => return "%2E%2E".into(),
-        _ => {}
+        "" => "%".into(),
+        "." => "%2E".into(),
+        ".." => "%2E%2E".into(),
+        _ => utf8_percent_encode(name, ENCODED).to_string(),
     }
-    let mut encoded = String::with_capacity(name.len());
-    for byte in name.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' | b'_' => {
-                encoded.push(byte.into())
-            }
-            _ => encoded.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    encoded
 }
 
 /// Returns `None` unless `encoded` is exactly what `encode_name` produces.
@@ -247,18 +239,6 @@ fn decode_name(encoded: &str) -> Option<Arc<str>> {
     if encoded == "%" {
         return Some("".into());
     }
-    let mut bytes = Vec::with_capacity(encoded.len());
-    let mut rest = encoded.bytes();
-    while let Some(byte) = rest.next() {
-        bytes.push(match byte {
-            b'%' => {
-                let digit = |byte: Option<u8>| char::from(byte?).to_digit(16);
-                let (high, low) = (digit(rest.next())?, digit(rest.next())?);
-                u8::try_from(high << 4 | low).ok()?
-            }
-            byte => byte,
-        });
-    }
-    let name = String::from_utf8(bytes).ok()?;
+    let name = percent_decode_str(encoded).decode_utf8().ok()?;
     (encode_name(&name) == encoded).then(|| name.into())
 }

@@ -1,6 +1,9 @@
 //! Record values: a header with the run ID, sequence number and scheduled send time, then JSON
 //! event text.
 
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+
 /// Run ID, per-partition sequence number and scheduled send time: eight bytes each.
 pub(crate) const HEADER_BYTES: usize = 24;
 
@@ -41,7 +44,8 @@ impl ValueGenerator {
     /// Creates a generator of values of `value_bytes` bytes. The generated JSON is deterministic.
     pub(crate) fn new(value_bytes: usize) -> Self {
         assert!(value_bytes > HEADER_BYTES, "a record has room for its header");
-        let mut random = Random(0x9e37_79b9_7f4a_7c15);
+        // A named algorithm, so that payloads are the same on every machine.
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(0);
         let text_bytes = value_bytes - HEADER_BYTES;
         let mut texts = Vec::with_capacity(TEXTS * text_bytes);
         for _ in 0..TEXTS {
@@ -65,43 +69,26 @@ impl ValueGenerator {
 }
 
 /// At least `bytes` of JSON. About half is random, for a realistic compression ratio.
-fn json_event(random: &mut Random, bytes: usize) -> String {
+fn json_event(random: &mut Xoshiro256PlusPlus, bytes: usize) -> String {
     const ACTIONS: [&str; 4] = ["page_view", "add_to_cart", "checkout", "search"];
     const PLACES: [&str; 4] = ["Lisbon", "Nairobi", "Osaka", "Valparaiso"];
     let mut text = String::with_capacity(bytes + 256);
     while text.len() < bytes {
-        let action = ACTIONS[random.below(4)];
-        let place = PLACES[random.below(4)];
+        let action = ACTIONS[random.random_range(0..4)];
+        let place = PLACES[random.random_range(0..4)];
         text += &format!(
             "{{\"action\":\"{action}\",\"customer\":\"c{:08}\",\"session\":\"{:016x}{:016x}\",\
              \"product\":\"p{:06}\",\"place\":\"{place}\",\"amount\":{}.{:02},\"trace\":\"{:016x}\"}}",
-            random.below(100_000_000),
-            random.next(),
-            random.next(),
-            random.below(1_000_000),
-            random.below(500),
-            random.below(100),
-            random.next(),
+            random.random_range(0..100_000_000),
+            random.random::<u64>(),
+            random.random::<u64>(),
+            random.random_range(0..1_000_000),
+            random.random_range(0..500),
+            random.random_range(0..100),
+            random.random::<u64>(),
         );
     }
     text
-}
-
-/// A xorshift generator, so that payloads are the same on every machine and in every run.
-#[derive(Debug)]
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
-    }
-
-    fn below(&mut self, bound: u64) -> usize {
-        (self.next() % bound) as usize
-    }
 }
 
 #[cfg(test)]
