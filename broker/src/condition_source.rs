@@ -32,8 +32,10 @@ pub fn check(broker: &Broker) -> Vec<Condition> {
         list_storage_conditions(&broker.replicas, list);
         broker.share.list_conditions(list);
         broker.tiers.list_conditions(list);
-        if let Some(rejection) = broker.membership.rejection.message() {
-            list.add(kinds::METADATA_STORE_REJECTED, rejection);
+        match broker.membership.rejection.conflict() {
+            Some(it) if it.needs_migration => list.add(kinds::MIGRATION_REQUIRED, it.message),
+            Some(it) => list.add(kinds::METADATA_STORE_REJECTED, it.message),
+            None => {}
         }
         let image = broker.image();
         list_stopped_mirrors(&image, broker.options.id, list);

@@ -1,6 +1,6 @@
 //! Restarts the broker without its failed log directories.
 //!
-//! If a running broker cannot take a directory offline, for example below `janus.version` 4, it
+//! If a running broker cannot take a directory offline, for example during log recovery, it
 //! re-executes itself. The new process starts as if after a crash, with that directory missing.
 
 use std::env;

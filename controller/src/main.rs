@@ -20,7 +20,8 @@ use controller_core::identity::CheckpointFile;
 use controller_core::node::ControllerNode;
 use controller_core::switch::StoreMultiplexer;
 use janus_controller::{ControllerStores, FatalError, advertised, non_negative_setting, raft};
-use metadata::features::{Build, Levels, TABLE};
+use metadata::features::{Build, FLOOR, JANUS_VERSION, Levels, TABLE};
+use metadata::migration::OlderReleaseRunning;
 use metadata::{Controller, ControllerId, ControllerSettings, StoreLocation, Uuid};
 use metadata_raft::Groups;
 use startup::ServerCredentials;
@@ -152,7 +153,12 @@ async fn run(server: &ServerConfig) -> Result<(), FatalError> {
     };
     info!("Started controller {} on {endpoint}, listening on {bound}", settings.node_id());
     tokio::select! {
-        ended = node.run_with_multiplexer(socket, multiplexer, stop) => ended?,
+        ended = node.run_with_multiplexer(socket, multiplexer, stop) => ended.map_err(|error| {
+            match error.is::<OlderReleaseRunning>() {
+                true => FatalError::Configuration(error),
+                false => FatalError::Runtime(error),
+            }
+        })?,
         error = wait_until_directory_replaced(directory.removal_detector()) => return Err(FatalError::Runtime(error.into())),
     }
     info!("Stopped controller {}", settings.node_id());
@@ -238,7 +244,9 @@ async fn wait_until_directory_replaced(marker: RemovalDetector) -> DirectoryErro
 }
 
 fn read_pinned_features(directory: &FormattedDirectory) -> Result<Levels, FatalError> {
-    let pinned = pinned_features::read(&directory.path).map_err(FatalError::configuration)?;
+    let mut pinned = pinned_features::read(&directory.path).map_err(FatalError::configuration)?;
+    // The file stays after the bootstrap, so an earlier release may have written it.
+    pinned.entry(JANUS_VERSION.into()).and_modify(|level| *level = FLOOR.max(*level));
     let file = || directory.path.join(pinned_features::FILE).display().to_string();
     TABLE.check_pinned(&pinned).with_context(file).map_err(FatalError::Configuration)?;
     Ok(pinned)

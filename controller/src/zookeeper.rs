@@ -12,7 +12,7 @@ use config::directory::FormattedDirectory;
 use config::{Settings, setting};
 use controller_core::quorum::{CoordinationBackend, QuorumChange, QuorumState, StoreError};
 use grpc::{QuorumMember, ZnodeLease};
-use metadata::features::{JANUS_VERSION, SECURITY};
+use metadata::features::{FLOOR, JANUS_VERSION, LATEST};
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
     BrokerId, ClusterImage, Controller, ControllerId, MetadataStore, Mode, ModeRecord, Position,
@@ -55,6 +55,8 @@ pub fn configuration(
     addresses: &BTreeMap<ControllerId, String>,
     security: &metadata_zookeeper::Security,
 ) -> ZooKeeperConfig {
+    // An invalid file has stopped the controller at its start.
+    let pinned = config::pinned_features::read(&directory.path).unwrap_or_default();
     ZooKeeperConfig {
         connect: connect.to_owned(),
         session_timeout_ms: session_timeout_ms(settings),
@@ -67,7 +69,8 @@ pub fn configuration(
             .into_iter()
             .map(str::to_owned)
             .collect(),
-        adopted_metadata: metadata_kinds_to_import(settings, directory),
+        adopted_metadata: metadata_kinds_to_import(settings),
+        adoption_level: pinned.get(JANUS_VERSION).map_or(LATEST, |it| FLOOR.max(*it)),
         allow_credentials: allows_scram_credentials(settings),
         generation: FIRST_GENERATION,
         fast_failover: settings.get(setting!("janus.fence.on.process.death")),
@@ -83,22 +86,9 @@ pub fn allows_scram_credentials(settings: &Settings) -> bool {
         || settings.get(setting!("janus.zookeeper.allow.unprotected.credentials"))
 }
 
-/// Returns the kinds of Kafka metadata (ACLs, SCRAM credentials, quotas) to import from ZooKeeper.
-/// The import is all or nothing. The result is empty if `janus.zookeeper.ignored.metadata` lists
-/// any of these kinds, or if the pinned feature level is too low.
-fn metadata_kinds_to_import(
-    settings: &Settings,
-    directory: &FormattedDirectory,
-) -> Vec<&'static str> {
+/// Returns the kinds of Kafka metadata that take effect in an adoption.
+fn metadata_kinds_to_import(settings: &Settings) -> Vec<&'static str> {
     let mut kinds = vec!["acls", "scram-credentials", "quotas"];
-    let is_ignored = settings
-        .get(setting!("janus.zookeeper.ignored.metadata"))
-        .iter()
-        .any(|it| kinds.contains(it));
-    let pinned = config::pinned_features::read(&directory.path).unwrap_or_default();
-    if is_ignored || pinned.get(JANUS_VERSION).is_some_and(|level| *level < SECURITY) {
-        return Vec::new();
-    }
     kinds.retain(|kind| *kind != "acls" || settings.authorizer().is_some());
     kinds
 }

@@ -113,6 +113,7 @@ impl StoreUnderTest {
             directory_id: Uuid::nil(),
             ignored_metadata: Vec::new(),
             adopted_metadata: Vec::new(),
+            adoption_level: metadata::features::LATEST,
             allow_credentials: true,
             server_address_map: BTreeMap::new(),
             security: Default::default(),

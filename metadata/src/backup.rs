@@ -85,22 +85,19 @@ impl RestoredMetadata {
     ) -> Self {
         let restore = |record| match record {
             Record::Partition(it) => Some(restored_partition(&it, end_of(&it.id)).into()),
-            Record::Lineage(_) => Some(Record::Lineage(Lineage {
-                bootstrap_id: backup_id,
-                recovered_generation: 0,
-                dropped_terms: 0,
-                terms: Vec::new(),
-            })),
             // Without the bucket's tokens, a drill changes no object.
             Record::Cluster(_)
             | Record::Broker(_)
+            | Record::Lineage(_)
             | Record::DeletionProof(_)
             | Record::Bucket(_) => None,
             other => Some(other),
         };
         let records = recovered_records(saved, FIRST_GENERATION, now).into_iter();
+        let lineage = Record::Lineage(Lineage::without_terms(backup_id, 0));
         let id = saved.cluster_id.iter().map(|id| Record::Cluster(Cluster { id: id.to_string() }));
-        Self { records: records.filter_map(restore).chain(id).collect(), expires_at_ms: None }
+        let records = records.filter_map(restore).chain([lineage]).chain(id).collect();
+        Self { records, expires_at_ms: None }
     }
 
     /// The records for a first start at the Unix time `now_ms`.
@@ -120,12 +117,10 @@ impl RestoredMetadata {
         records
     }
 
-    /// The metadata checkpoint of a restored broker, with which it rejects every other store. `None`
-    /// at `janus.version` 1, where a store has no bootstrap id.
-    pub fn broker_checkpoint(&self) -> Option<Vec<u8>> {
+    /// The metadata checkpoint of a restored broker, with which it rejects every other store.
+    pub fn broker_checkpoint(&self) -> Vec<u8> {
         let image = ClusterImage::from_records(&self.records);
-        let encode = |_| checkpoint::encode_entry(Position::default(), &image, image.records());
-        image.lineage.as_ref().map(encode)
+        checkpoint::encode_entry(Position::default(), &image, image.records())
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -210,7 +205,7 @@ mod tests {
         assert_eq!(restored.check_store(&image), Ok(()));
         assert_eq!(restored.check_store(&saved).unwrap_err().kind, ConflictKind::Restored);
 
-        let checkpoint = restored.broker_checkpoint().unwrap();
+        let checkpoint = restored.broker_checkpoint();
         let ((epoch, offset, _, records), _) =
             frame::decode::<checkpoint::Entry>(&checkpoint).unwrap();
         let mark =

@@ -1,8 +1,8 @@
 //! Deletion proofs: metadata records that permit a broker to remove log data, because a topic was
 //! deleted or a leader elected uncleanly.
 //!
-//! They are derived from the records that a controller command produces. From `janus.version` 2,
-//! the metadata keeps the newest `DELETION_PROOFS_MAX` proofs.
+//! They are derived from the records that a controller command produces. The metadata keeps
+//! the newest `DELETION_PROOFS_MAX` proofs.
 //!
 //! Proofs are not kept until the brokers acknowledge them. That would need more commits, and a
 //! broker would acknowledge a proof while the directory with the topic's log is missing.
@@ -26,7 +26,7 @@ pub fn deleted_topics(image: &ClusterImage) -> BTreeSet<Uuid> {
 /// Returns a [`DeletionProof`] for each topic deletion and unclean election in
 /// `records`. One active controller must have produced `records`, starting from `before`. Do not
 /// pass a diff of arbitrary images: a missing topic may have been lost, not deleted.
-pub fn proofs_for_records(before: &ClusterImage, records: &[Record]) -> Vec<DeletionProof> {
+fn proofs_for_records(before: &ClusterImage, records: &[Record]) -> Vec<DeletionProof> {
     let mut found = Vec::new();
     let mut removed = BTreeSet::new();
     for record in records {

@@ -5,10 +5,14 @@
 //! level. Each level of Kafka's own features (such as `transaction.version`) requires a
 //! minimum `janus.version`.
 //!
-//! To change a format, add a row to [`TABLE`], raise [`LATEST`], and return the new level from the
-//! `level` methods of the new records, commands and errors. A released level never changes, so a
-//! new level of a Kafka feature also requires a new `janus.version`. A server's highest
-//! `janus.version` therefore describes everything that it supports.
+//! A server runs at two levels: [`FLOOR`], the highest of the previous release, and [`LATEST`]. A
+//! level says which formats may be written, and never selects an algorithm. The lower levels only
+//! name stored formats, which [`crate::migration`] brings to the floor.
+//!
+//! To change a format, return [`LATEST`] from the `required_janus_version` methods of the new
+//! records, commands and errors. A released level never changes, so a new level of a Kafka feature
+//! also requires a new `janus.version`. A server's highest `janus.version` therefore describes
+//! everything that it supports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -44,8 +48,6 @@ pub const INITIAL: Level = 1;
 /// The `janus.version` that adds feature levels, store identity, deletion proofs (records that let
 /// brokers remove logs) and the commands for metadata recovery.
 pub const DATA_SAFETY: Level = 2;
-/// The `janus.version` that adds transactions and the consumer group protocol.
-pub const TRANSACTIONS: Level = 3;
 /// The `janus.version` that adds ACLs, SCRAM credentials and client quotas.
 pub const SECURITY: Level = 3;
 /// The `janus.version` that adds offline and read-only replicas, the last known ELR, and each
@@ -58,42 +60,41 @@ pub const RELEASE_0_4: Level = 5;
 /// The `janus.version` of every format that release 0.5.0 adds: former mirrors, fast fingerprints,
 /// tiered storage, and streams groups.
 pub const RELEASE_0_5: Level = 6;
+/// The `janus.version` of every format that release 0.6.0 adds.
+pub const RELEASE_0_6: Level = 7;
+/// The lowest `janus.version` at which this build runs: the highest of the previous release.
+pub const FLOOR: Level = RELEASE_0_5;
 /// The highest `janus.version` that this build supports.
-pub const LATEST: Level = RELEASE_0_5;
+pub const LATEST: Level = RELEASE_0_6;
 
 /// Each feature level that a cluster can upgrade to, with the `janus.version` that it requires. A
 /// feature's lowest level is always available, and has no row.
 pub const TABLE: FeatureTable = FeatureTable(&[
-    LevelRequirement { feature: JANUS_VERSION, level: DATA_SAFETY, requires: DATA_SAFETY },
-    LevelRequirement { feature: JANUS_VERSION, level: TRANSACTIONS, requires: TRANSACTIONS },
-    LevelRequirement { feature: TRANSACTION_VERSION, level: 1, requires: TRANSACTIONS },
-    LevelRequirement { feature: TRANSACTION_VERSION, level: 2, requires: TRANSACTIONS },
-    LevelRequirement { feature: GROUP_VERSION, level: 1, requires: TRANSACTIONS },
-    LevelRequirement { feature: JANUS_VERSION, level: REPLICA_STATES, requires: REPLICA_STATES },
-    LevelRequirement { feature: JANUS_VERSION, level: RELEASE_0_4, requires: RELEASE_0_4 },
-    LevelRequirement { feature: SHARE_VERSION, level: 1, requires: RELEASE_0_4 },
-    LevelRequirement { feature: SHARE_VERSION, level: 2, requires: RELEASE_0_4 },
-    LevelRequirement { feature: JANUS_VERSION, level: RELEASE_0_5, requires: RELEASE_0_5 },
-    LevelRequirement { feature: FINGERPRINT_VERSION, level: 1, requires: RELEASE_0_5 },
-    LevelRequirement { feature: STREAMS_VERSION, level: 1, requires: RELEASE_0_5 },
+    LevelRequirement { feature: TRANSACTION_VERSION, level: 1, requires: FLOOR },
+    LevelRequirement { feature: TRANSACTION_VERSION, level: 2, requires: FLOOR },
+    LevelRequirement { feature: GROUP_VERSION, level: 1, requires: FLOOR },
+    LevelRequirement { feature: SHARE_VERSION, level: 1, requires: FLOOR },
+    LevelRequirement { feature: SHARE_VERSION, level: 2, requires: FLOOR },
+    LevelRequirement { feature: FINGERPRINT_VERSION, level: 1, requires: FLOOR },
+    LevelRequirement { feature: STREAMS_VERSION, level: 1, requires: FLOOR },
+    LevelRequirement { feature: JANUS_VERSION, level: LATEST, requires: LATEST },
 ]);
 
-/// The Kafka features whose levels follow from `janus.version`. They are not stored in the metadata.
+/// The Kafka features whose levels cannot be changed. They are not stored in the metadata.
 pub const FIXED: [FixedFeature; 3] = [
     FixedFeature {
         feature: METADATA_VERSION,
-        // Kafka's level 33 promises address ranges in ACLs.
-        levels: &[(INITIAL, 30), (RELEASE_0_4, 33)],
+        levels: 30..=33,
         reason: "it follows from janus.version",
     },
     FixedFeature {
         feature: "eligible.leader.replicas.version",
-        levels: &[(INITIAL, 1)],
+        levels: 1..=1,
         reason: "Janus always tracks eligible leader replicas",
     },
     FixedFeature {
         feature: "kraft.version",
-        levels: &[(INITIAL, 0)],
+        levels: 0..=0,
         reason: "voters are changed with `janus quorum`",
     },
 ];
@@ -108,21 +109,12 @@ pub struct LevelRequirement {
 }
 
 /// A feature whose level cannot be changed by itself.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct FixedFeature {
     pub feature: &'static str,
-    /// Pairs of a `janus.version` and the feature's level from that version on, in ascending order.
-    levels: &'static [(Level, Level)],
+    /// The levels that an update may name. The last is in force.
+    pub levels: RangeInclusive<Level>,
     pub reason: &'static str,
-}
-
-impl FixedFeature {
-    /// The levels that the feature has passed through up to `janus_version`. The last is current.
-    pub fn levels_up_to(&self, janus_version: Level) -> RangeInclusive<Level> {
-        let (_, first) = self.levels[0];
-        let current = self.levels.iter().rfind(|(from, _)| *from <= janus_version);
-        first..=current.map_or(first, |(_, level)| *level)
-    }
 }
 
 /// The known features and their levels.
@@ -166,7 +158,8 @@ fn lowest_level(feature: &str) -> Level {
 impl FeatureTable {
     /// The levels of each feature that are available up to `janus_version`.
     pub fn supported(self, janus_version: Level) -> BTreeMap<&'static str, RangeInclusive<Level>> {
-        let mut supported = BTreeMap::from([(JANUS_VERSION, INITIAL..=INITIAL)]);
+        let lowest = FLOOR.min(janus_version);
+        let mut supported = BTreeMap::from([(JANUS_VERSION, lowest..=lowest)]);
         for row in self.0.iter().filter(|row| row.requires <= janus_version) {
             let range = supported.entry(row.feature).or_insert(0..=0);
             *range = *range.start()..=row.level.max(*range.end());
@@ -276,7 +269,7 @@ impl FeatureLevels {
 pub struct Build {
     /// The Git commit that the server was built from.
     pub id: String,
-    /// The highest `janus.version` that this build supports. It supports all lower levels too.
+    /// The highest `janus.version` that this build supports.
     pub max_level: Level,
 }
 
@@ -295,8 +288,8 @@ impl Build {
         Self::from_report("", max_level.into())
     }
 
-    /// Sanitizes the build id and highest `janus.version` that another server reported. Releases
-    /// that predate feature levels send neither, and get `unknown` and version 1.
+    /// Sanitizes the build id and highest `janus.version` that another server reported. A release
+    /// that sends neither gets `unknown` and version 1, by which it is rejected.
     pub fn from_report(id: &str, max_level: i32) -> Self {
         let id: String =
             id.chars().filter(char::is_ascii_graphic).take(Self::ID_CHARS_MAX).collect();
@@ -317,6 +310,6 @@ impl Default for Build {
 impl fmt::Display for Build {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { id, max_level } = self;
-        write!(f, "{} (build {id}, {JANUS_VERSION} {INITIAL}-{max_level})", Self::VERSION)
+        write!(f, "{} (build {id}, {JANUS_VERSION} {FLOOR}-{max_level})", Self::VERSION)
     }
 }

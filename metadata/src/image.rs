@@ -12,9 +12,7 @@ use imbl::{OrdMap, OrdSet};
 use security::{Acls, QuotaEntity, QuotaKey, Quotas, ScramCredential, ScramMechanism};
 use uuid::Uuid;
 
-use crate::features::{
-    FINGERPRINT_VERSION, FeatureLevels, INITIAL, JANUS_VERSION, Level, RELEASE_0_4, RELEASE_0_5,
-};
+use crate::features::{FINGERPRINT_VERSION, FeatureLevels, INITIAL, JANUS_VERSION, Level};
 use crate::{
     Broker, BrokerId, BucketTokens, ConfigResource, Controller, ControllerId, DeletionProof,
     Feature, Fingerprint, Lineage, Mirror, MirroredName, ModeRecord, Partition, Position,
@@ -51,7 +49,7 @@ pub struct ClusterImage {
     pub bucket: Option<Arc<BucketTokens>>,
     pub producer_ids: Option<Arc<ProducerIds>>,
     pub features: OrdMap<String, Arc<Feature>>,
-    /// The finalized feature levels; `None` if the cluster is at the initial level.
+    /// The finalized feature levels; `None` in metadata of `janus.version` 1, and in an empty store.
     pub feature_levels: Option<Arc<FeatureLevels>>,
     pub lineage: Option<Arc<Lineage>>,
     /// The records that allow brokers to remove log data, by sequence number.
@@ -174,7 +172,6 @@ impl ClusterImage {
             Record::FeatureLevels(it) => {
                 sum.set(&mut self.feature_levels, "feature-levels", Arc::new(it.clone()));
                 sum.set_fast(it.level(FINGERPRINT_VERSION) > 0, self.partitions.values());
-                self.acls.matches_ranges = it.level(JANUS_VERSION) >= RELEASE_0_4;
             }
         }
     }
@@ -266,7 +263,7 @@ impl ClusterImage {
     pub(crate) fn former_mirror_record(&self, topic: &str) -> Option<Record> {
         let mirror =
             self.mirror_of(topic).filter(|it| it.state.is_promoted() && !it.is_restore())?;
-        (self.janus_version() >= RELEASE_0_5).then(|| Record::FormerMirror(Mirror::clone(mirror)))
+        Some(Record::FormerMirror(Mirror::clone(mirror)))
     }
 
     /// Whether the metadata has partitions, a configuration or a mirror under this topic name.

@@ -13,7 +13,7 @@ pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
 pub struct InternalTopic {
     pub name: &'static str,
     /// The feature that enables the topic's coordinator, and the lowest level that does. Below that
-    /// level, a topic with this name may be an ordinary one, or be inherited from Apache Kafka.
+    /// level, a topic with this name may be inherited from Apache Kafka.
     pub enabled_from: Option<(&'static str, i16)>,
     pub cleanup_policy: &'static str,
     /// Why the topic cannot get more partitions, if it cannot.
@@ -29,7 +29,7 @@ pub const INTERNAL_TOPICS: [InternalTopic; 3] = [
     },
     InternalTopic {
         name: TRANSACTION_STATE_TOPIC,
-        enabled_from: Some((crate::features::JANUS_VERSION, crate::features::TRANSACTIONS)),
+        enabled_from: None,
         cleanup_policy: "compact",
         fixed_partitions_reason: Some("transactional IDs would lose their open transactions"),
     },

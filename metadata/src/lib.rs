@@ -7,9 +7,9 @@
 //!
 //! Read `record`, `image`, `control` and `store` in this order. Then read `switch`, which moves a
 //! cluster from one store to another, and `recovery`, which replaces a lost store. `features`
-//! defines which formats a cluster may use. `memory` is a store for tests, and `contract` the test
-//! that every store must pass. Nothing here uses a clock, a socket or a random number
-//! (`clippy.toml` enforces that).
+//! defines which formats a cluster may use, and `migration` how older metadata gets there. `memory`
+//! is a store for tests, and `contract` the test that every store must pass. Nothing here uses a
+//! clock, a socket or a random number (`clippy.toml` enforces that).
 
 pub mod adopted;
 mod assignment_size;
@@ -32,6 +32,7 @@ mod lineage;
 pub mod log_election;
 pub mod log_report;
 pub mod memory;
+pub mod migration;
 mod mirror;
 mod name;
 mod partition_states;

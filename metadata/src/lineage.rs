@@ -39,15 +39,14 @@ pub struct TermStart {
 }
 
 impl Lineage {
+    pub fn without_terms(bootstrap_id: Uuid, recovered_generation: u32) -> Self {
+        Self { bootstrap_id, recovered_generation, dropped_terms: 0, terms: Vec::new() }
+    }
+
     /// Returns `previous` with a new controller term appended. Without `previous`, the term's
     /// random nonce becomes the cluster's `bootstrap_id`.
     pub fn with_new_term(previous: Option<&Self>, start: TermStart) -> Self {
-        let mut lineage = previous.cloned().unwrap_or(Self {
-            bootstrap_id: start.nonce,
-            recovered_generation: 0,
-            dropped_terms: 0,
-            terms: Vec::new(),
-        });
+        let mut lineage = previous.cloned().unwrap_or(Self::without_terms(start.nonce, 0));
         lineage.recovered_generation = lineage.latest_recovery_generation(start.epoch.generation);
         lineage.terms.push(start);
         let excess = lineage.terms.len().saturating_sub(TERMS_MAX);

@@ -30,13 +30,8 @@ use std::cmp::Reverse;
 use mutants::{Mutant, RecoveryPath};
 use uuid::Uuid;
 
-use crate::features::{Level, RELEASE_0_4};
 use crate::log_report::{LogEnd, LogReports, LogState, OpenLogState};
 use crate::{BrokerId, BrokerIds, ClusterImage, DeletionCause, Partition, ReplicaState};
-
-/// The minimum `janus.version` at which logs are compared after an unclean shutdown. At lower
-/// levels, brokers report them only after a metadata recovery.
-pub const LEVEL: Level = 3;
 
 /// The next step for a partition whose election waits for the replicas to report their log ends.
 #[derive(Clone, Debug, PartialEq)]
@@ -98,10 +93,7 @@ pub fn awaited_brokers(image: &ClusterImage, partition: &Partition) -> BrokerIds
         let others = others.filter(|_| partition.last_known_leader.is_none());
         return partition.replicas.iter().chain(others).copied().collect();
     }
-    // Below level 5 no log is known to be complete, so any replica that is down would block the
-    // election after every crash.
-    let awaits_all =
-        image.janus_version() >= RELEASE_0_4 && !mutants::active(Mutant::AwaitOnlyCandidates);
+    let awaits_all = !mutants::active(Mutant::AwaitOnlyCandidates);
     let may_return = |id: BrokerId| {
         (awaits_all || partition.states.last_known_elr.contains(&id))
             && image.brokers.contains_key(&id)
@@ -345,7 +337,13 @@ fn continues(log: &OpenLogState, end: LogEnd) -> bool {
     }
 }
 
-fn last_unclean_epoch(image: &ClusterImage, topic_id: Uuid, partition: &Partition) -> Option<i32> {
+/// The leader epoch of the last unclean election. Up to `janus.version` 3, only a deletion proof
+/// recorded it.
+pub(crate) fn last_unclean_epoch(
+    image: &ClusterImage,
+    topic_id: Uuid,
+    partition: &Partition,
+) -> Option<i32> {
     if let Some(epoch) = partition.unclean_epoch() {
         return Some(epoch);
     }

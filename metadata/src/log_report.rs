@@ -81,8 +81,8 @@ pub struct OpenLogState {
     /// The highest leader epoch that the replica has applied or written records in.
     pub leader_epoch: i32,
     pub start_offset: i64,
-    /// The log's end. From `janus.version` 5 on, its epoch can be a later one than that of the last
-    /// record, if the replica was in sync in that epoch.
+    /// The log's end. Its epoch can be a later one than that of the last record, if the replica was
+    /// in sync in that epoch.
     pub end: LogEnd,
     /// The first offset of the epoch of `end`.
     pub epoch_start_offset: i64,
@@ -93,7 +93,7 @@ pub struct OpenLogState {
     /// if the recovered topic config would delete records that these settings keep.
     pub retention: Option<Retention>,
     /// Whether the replica still has every record that it has acknowledged since it was last in
-    /// sync. Always false below `janus.version` 5.
+    /// sync.
     #[serde(skip)]
     pub has_lost_nothing: bool,
 }

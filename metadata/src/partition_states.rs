@@ -1,5 +1,4 @@
-//! A partition's offline, read-only and former replicas, which the metadata records from
-//! `janus.version` 4 on, and the facts about its log.
+//! A partition's offline, read-only and former replicas, and the facts about its log.
 //!
 //! Most partitions have no such replicas. Such a partition needs only one extra pointer in memory,
 //! and is encoded and hashed exactly as at earlier versions.
@@ -52,7 +51,6 @@ pub struct ReplicaStates {
     )]
     pub log: LogFacts,
     /// Whether a user named the partition's brokers, so that continuous balancing leaves it alone.
-    /// Recorded from `janus.version` 5 on.
     #[serde(
         default,
         skip_serializing_if = "std::ops::Not::not",
@@ -61,7 +59,7 @@ pub struct ReplicaStates {
     pub is_explicit: bool,
 }
 
-/// What the metadata knows about a partition's log, from `janus.version` 5 on.
+/// What the metadata knows about a partition's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogFacts {
     /// Whether no leader has opened a log yet. Until one has, no record is acknowledged, so a
@@ -140,7 +138,7 @@ impl SharedReplicaStates {
 }
 
 impl Partition {
-    /// The state of the replica on `broker`. Always `Online` below `janus.version` 4.
+    /// The state of the replica on `broker`.
     pub fn replica_state(&self, broker: BrokerId) -> ReplicaState {
         if self.states.offline.contains(&broker) {
             ReplicaState::Offline
@@ -165,8 +163,8 @@ impl Partition {
         self.states.log.is_new
     }
 
-    /// The leader epoch of the last unclean election. Below `janus.version` 4 this is `None`,
-    /// because such elections are recorded only in separate `DeletionProof` records.
+    /// The leader epoch of the last unclean election. `None` for one before `janus.version` 4, which
+    /// only a `DeletionProof` records.
     pub fn unclean_epoch(&self) -> Option<i32> {
         self.states.unclean_epoch
     }

@@ -170,7 +170,7 @@ pub struct Partition {
     pub recovering: bool,
     pub adding_replicas: BrokerIds,
     pub removing_replicas: BrokerIds,
-    /// The replica states, such as offline or read-only. Always empty below `janus.version` 4.
+    /// The replica states, such as offline or read-only.
     /// Empty states are omitted from the encoding and from the metadata checksum.
     #[serde(
         default,

@@ -153,8 +153,10 @@ pub fn first_recovered_epoch(generation: u32, now: Duration) -> i32 {
 }
 
 /// Builds the records that fill a replacement metadata store from the surviving `copy`. They
-/// exclude the `ModeRecord` that puts the new store into use. `now` is Unix time.
+/// exclude the `ModeRecord` that puts the new store into use. A copy below the floor is migrated.
+/// `now` is Unix time.
 pub fn recovered_records(copy: &ClusterImage, generation: u32, now: Duration) -> Vec<Record> {
+    let copy = &crate::migration::migrated(copy);
     let now_ms = now.as_millis().min(CLOCK_MS_MAX) as i64;
     let skip = |last: i64, skipped: i64, clock: i64| {
         last.saturating_add(skipped).max(clock + i64::from(generation) * skipped)

@@ -3,7 +3,6 @@
 #[path = "support/access.rs"]
 mod arbitrary;
 
-use metadata::control::check_command_level;
 use metadata::features::LATEST;
 use metadata::{
     ClusterImage, Command, ControlError, ControllerSettings, FeatureLevels, Record, decide,
@@ -66,15 +65,15 @@ fn acl_from(permission: Permission, host: &str) -> AclBinding {
     acl
 }
 
-fn image_at(level: i16) -> ClusterImage {
-    ClusterImage::from_records(&[Record::FeatureLevels(FeatureLevels::at(level))])
+fn latest_image() -> ClusterImage {
+    ClusterImage::from_records(&[Record::FeatureLevels(FeatureLevels::at(LATEST))])
 }
 
 #[test]
-fn a_stored_range_is_listed_until_level_5_and_enforced_from_then_on() {
+fn a_stored_range_is_enforced() {
     let (all, range) =
         (acl_from(Permission::Allow, "*"), acl_from(Permission::Deny, "127.0.0.0/8"));
-    let mut image = image_at(4);
+    let mut image = latest_image();
     let (pattern, entries) = (all.pattern, vec![all.entry, range.entry.clone()]);
     image.apply(&Record::Acls(metadata::ResourceAcls { pattern, entries }));
     let read = |image: &ClusterImage, address: [u8; 4]| {
@@ -82,13 +81,9 @@ fn a_stored_range_is_listed_until_level_5_and_enforced_from_then_on() {
         let action = Operation::Read.on(ResourceType::Topic, "t");
         Authorizer::default().decide(&image.acls, client, action)
     };
-    assert_eq!(read(&image, [127, 0, 0, 1]), Decision::Allowed);
-    let listed = Vec::from_iter(image.acls.inactive());
-    assert_eq!(listed, [(range.clone(), Inactivity::RangesDisabled)]);
     let again = Command::CreateAcls(vec![range.clone()]);
     assert_eq!(decide(&ControllerSettings::default(), &image, &again), Ok(Vec::new()));
 
-    image.apply(&Record::FeatureLevels(FeatureLevels::at(5)));
     for image in [ClusterImage::from_records(&image.records()), image] {
         assert_eq!(read(&image, [127, 0, 0, 1]), Decision::DeniedBy(range.clone()));
         assert_eq!(read(&image, [128, 0, 0, 1]), Decision::Allowed);
@@ -98,32 +93,26 @@ fn a_stored_range_is_listed_until_level_5_and_enforced_from_then_on() {
 
 #[test]
 fn a_new_denial_or_range_must_be_able_to_match() {
-    let create = |level, permission, host| {
+    let create = |permission, host| {
         let command = Command::CreateAcls(vec![acl_from(permission, host)]);
-        decide(&ControllerSettings::default(), &image_at(level), &command).map(drop)
+        decide(&ControllerSettings::default(), &latest_image(), &command).map(drop)
     };
     for permission in [Permission::Allow, Permission::Deny] {
-        assert!(matches!(create(4, permission, "::/0"), Err(ControlError::UnsupportedVersion(_))));
-        assert!(matches!(create(5, permission, "::/129"), Err(ControlError::InvalidRequest(_))));
-        assert_eq!(create(5, permission, "::/0"), Ok(()));
+        assert!(matches!(create(permission, "::/129"), Err(ControlError::InvalidRequest(_))));
+        assert_eq!(create(permission, "::/0"), Ok(()));
     }
-    assert!(create(5, Permission::Deny, "localhost").is_err());
-    assert_eq!(create(5, Permission::Allow, "localhost"), Ok(()));
+    assert!(create(Permission::Deny, "localhost").is_err());
+    assert_eq!(create(Permission::Allow, "localhost"), Ok(()));
 }
 
 #[test]
-fn acls_need_level_3_and_must_fit_into_a_znode() {
+fn acls_must_fit_into_a_znode() {
     let create = |count| {
         Command::CreateAcls(
             (0..count).map(|it| acl(Permission::Allow, &format!("user-{it}"), "t")).collect(),
         )
     };
-    let at = |level| ClusterImage::from_records(&[Record::FeatureLevels(FeatureLevels::at(level))]);
-    assert!(matches!(
-        check_command_level(&at(2), &create(1), LATEST),
-        Err(ControlError::UnsupportedVersion(_))
-    ));
-    let outcome = |count| decide(&ControllerSettings::default(), &at(3), &create(count));
+    let outcome = |count| decide(&ControllerSettings::default(), &latest_image(), &create(count));
     assert!(outcome(10_000).is_ok());
     assert!(matches!(outcome(11_000), Err(ControlError::PolicyViolation(_))));
 }

@@ -384,7 +384,7 @@ fn sample_records() -> Vec<Record> {
         deletion_proof(2, DeletionCause::Reassigned { partition: 1, broker: 2, leader_epoch: 3 }),
         deletion_proof(3, DeletionCause::UncleanElection { partition: 1, leader_epoch: 3 }),
         Record::DeletionProofRemoved(300),
-        Record::FeatureLevels(FeatureLevels::at(3)),
+        Record::FeatureLevels(stored_levels(3)),
         Record::Acls(ResourceAcls {
             pattern: acls().remove(0).pattern,
             entries: acls().into_iter().take(2).map(|it| it.entry).collect(),
@@ -398,13 +398,13 @@ fn sample_records() -> Vec<Record> {
         quota(QuotaEntity::UserClient(None, Some("c".into()))),
         quota(QuotaEntity::Client(None)),
         quota(QuotaEntity::Ip(Some("::1".into()))),
-        Record::FeatureLevels(FeatureLevels::at(4)),
+        Record::FeatureLevels(stored_levels(4)),
         Record::from(Partition {
             id: TopicPartition::new("orders", 8),
             states: metadata::contract::sample_replica_states(),
             ..partition()
         }),
-        Record::FeatureLevels(FeatureLevels::at(5)),
+        Record::FeatureLevels(stored_levels(5)),
         Record::from(Partition {
             id: TopicPartition::new("orders", 9),
             states: ReplicaStates {
@@ -432,7 +432,16 @@ fn sample_records() -> Vec<Record> {
         }),
         Record::FormerMirrorRemoved(mirror(MirrorState::Following).mirrored_name()),
         Record::FormerMirror(mirror(MirrorState::Promoted { leader_epoch: 3, partitions: 8 })),
+        Record::FeatureLevels(FeatureLevels::at(7)),
     ]
+}
+
+/// The levels of a cluster that an earlier release finalized at `janus_version` 3, 4 or 5.
+fn stored_levels(janus_version: Level) -> FeatureLevels {
+    let mut stored = FeatureLevels::at(janus_version);
+    stored.levels.extend([("transaction.version".into(), 2), ("group.version".into(), 1)]);
+    stored.levels.extend((janus_version == 5).then(|| ("share.version".into(), 2)));
+    stored
 }
 
 fn without_fast_fingerprints() -> metadata::features::Levels {

@@ -20,7 +20,7 @@
 //! compare TOPIC P BROKER | trim TOPIC P OFFSET            a halt, and a DeleteRecords request
 //! clear TOPIC P       clears the ISR and the ELR, as `janus mode recover --accept-data-loss` does
 //! restore TOPIC P BROKER                                  elects it, as `janus strays restore` does
-//! level N             sets `janus.version`, which starts at 1
+//! unopened            new partitions have no log until an `isr`; otherwise they get one at once
 //! cut N COMMAND...    only N records of the decision are committed, as in a crash
 //! defaults KEY=VALUE  the controller's own configuration | state: the whole image
 //! ```
@@ -37,11 +37,12 @@ use metadata::control::{
     AlterConfigs, AlterPartition, ConfigOperation, CreateTopic, Election, RegisterBroker,
     SetReplicaState, TopicSelector,
 };
+use metadata::features::LATEST;
 use metadata::log_report::{LogEnd, LogReport, LogReports, LogState, OpenLogState, ReplicaLog};
 use metadata::recovery::RecoveryCommand;
 use metadata::{
     Broker, ClusterImage, Command, ConfigResource, Controller, ControllerSettings, FeatureLevels,
-    Listener, Partition, Record, ReplicaState, TopicPartition, Uuid, decide,
+    Listener, LogFacts, Partition, Record, ReplicaState, TopicPartition, Uuid, decide,
 };
 use test_each_file::test_each_path;
 
@@ -51,7 +52,9 @@ fn run(path: &Path) {
     // Use a relative path, because the absolute path that the test macro embeds is wrong if the
     // test binary was built in another checkout.
     let path = Path::new("tests/scripts").join(path.file_name().unwrap());
-    goldenscript::run(&mut Runner::default(), path).expect("goldenscript failed")
+    let image = ClusterImage::from_records(&[Record::FeatureLevels(FeatureLevels::at(LATEST))]);
+    goldenscript::run(&mut Runner { image, ..Runner::default() }, path)
+        .expect("goldenscript failed")
 }
 
 type ScriptError = Box<dyn Error>;
@@ -62,6 +65,7 @@ struct Runner {
     image: ClusterImage,
     /// A counter that generates unique topic ids and incarnation ids.
     last_id: u128,
+    keeps_partitions_new: bool,
 }
 
 impl goldenscript::Runner for Runner {
@@ -70,12 +74,14 @@ impl goldenscript::Runner for Runner {
     fn run(&mut self, command: &Self::Command, _: &Context) -> Result<String, ScriptError> {
         let mut arguments = command.consume_args();
         let output = match command.name.as_str() {
-            "state" => self.image.records().iter().map(format_record).collect(),
+            "state" => {
+                let records = self.image.records();
+                let is_shown = |it: &&Record| !matches!(it, Record::FeatureLevels(_));
+                records.iter().filter(is_shown).map(format_record).collect()
+            }
             "defaults" => self.set_defaults(&mut arguments)?,
-            "level" => {
-                self.image.apply(&Record::FeatureLevels(FeatureLevels::at(next_argument(
-                    &mut arguments,
-                )?)));
+            "unopened" => {
+                self.keeps_partitions_new = true;
                 String::new()
             }
             "up" => self.start_brokers(&mut arguments)?,
@@ -108,6 +114,14 @@ impl Runner {
         keep: usize,
     ) -> Result<String, ScriptError> {
         let records = decide(&self.defaults, &self.image, command)?;
+        let open = |record| match record {
+            Record::Partition(it) if !self.keeps_partitions_new => {
+                let states = it.states.with_log(LogFacts { is_new: false, ..it.states.log });
+                Record::from(Partition { states, ..Partition::clone(&it) })
+            }
+            other => other,
+        };
+        let records = Vec::from_iter(records.into_iter().map(open));
         let kept = &records[..keep.min(records.len())];
         kept.iter().for_each(|record| self.image.apply(record));
         let mut output: String = kept.iter().map(format_record).collect();

@@ -1,19 +1,17 @@
 //! Tests of feature levels: the table, finalizing, and the checks of commands and records against
 //! the finalized level.
 
-use metadata::contract::{broker, partition, sample_replica_states};
+use metadata::contract::broker;
 use metadata::control::{
-    Server, SetReplicaState, SupportedLevelReport, UpdateFeatures, check_command_level,
-    restrict_outcome_to_level,
+    Server, SupportedLevelReport, UpdateFeatures, check_command_level, restrict_outcome_to_level,
 };
 use metadata::features::{
-    Build, FeatureTable, FeatureUpdate, INITIAL, JANUS_VERSION, LATEST, Level, LevelError,
+    Build, FLOOR, FeatureTable, FeatureUpdate, INITIAL, JANUS_VERSION, LATEST, Level, LevelError,
     LevelRequirement, Levels, TABLE,
 };
 use metadata::{
-    Broker, ClusterImage, Command, CommandResult, Config, ConfigResource, ControlError, Controller,
-    ControllerSettings, FeatureLevels, ModeRecord, Partition, Record, ReplicaState, StoreLocation,
-    Topic, Uuid, decide,
+    Broker, ClusterImage, Command, CommandResult, ControlError, Controller, ControllerSettings,
+    FeatureLevels, ModeRecord, Record, StoreLocation, Uuid, decide,
 };
 
 const TRANSACTIONS: &str = "transaction.version";
@@ -22,12 +20,11 @@ const GROUPS: &str = "group.version";
 /// A feature table for tests, in which the transaction and group features require different levels
 /// of `janus.version`.
 const EXTENDED: FeatureTable = FeatureTable(&[
-    LevelRequirement { feature: JANUS_VERSION, level: 2, requires: 2 },
-    LevelRequirement { feature: JANUS_VERSION, level: 3, requires: 3 },
-    LevelRequirement { feature: TRANSACTIONS, level: 1, requires: 3 },
-    LevelRequirement { feature: TRANSACTIONS, level: 2, requires: 3 },
-    LevelRequirement { feature: JANUS_VERSION, level: 4, requires: 4 },
-    LevelRequirement { feature: GROUPS, level: 1, requires: 4 },
+    LevelRequirement { feature: JANUS_VERSION, level: FLOOR + 1, requires: FLOOR + 1 },
+    LevelRequirement { feature: TRANSACTIONS, level: 1, requires: FLOOR + 1 },
+    LevelRequirement { feature: TRANSACTIONS, level: 2, requires: FLOOR + 1 },
+    LevelRequirement { feature: JANUS_VERSION, level: FLOOR + 2, requires: FLOOR + 2 },
+    LevelRequirement { feature: GROUPS, level: 1, requires: FLOOR + 2 },
 ]);
 
 fn levels(levels: &[(&str, Level)]) -> Levels {
@@ -50,7 +47,8 @@ fn update(
 #[test]
 fn the_table_has_no_gaps_and_ends_at_the_latest_level() {
     assert_eq!(TABLE.supported(Level::MAX), TABLE.supported(LATEST));
-    for level in INITIAL..=LATEST {
+    assert_eq!(TABLE.supported(LATEST)[JANUS_VERSION], LATEST - 1..=LATEST);
+    for level in FLOOR..=LATEST {
         assert_eq!(TABLE.highest_levels(level)[JANUS_VERSION], level);
     }
     for (feature, range) in TABLE.supported(LATEST) {
@@ -61,20 +59,26 @@ fn the_table_has_no_gaps_and_ends_at_the_latest_level() {
 
 #[test]
 fn kafkas_features_depend_on_the_janus_version() {
-    let second = levels(&[(JANUS_VERSION, 2)]);
+    let second = levels(&[(JANUS_VERSION, FLOOR)]);
     let error = |from, to, downgrade| update(from, to, downgrade).unwrap_err().to_string();
     assert_eq!(
         error(&second, &[(TRANSACTIONS, 2)], false),
-        "transaction.version 2 requires janus.version 3"
+        format!("transaction.version 2 requires janus.version {}", FLOOR + 1)
     );
-    let third = update(&second, &[(TRANSACTIONS, 2), (JANUS_VERSION, 3)], false).unwrap();
-    assert_eq!(third, EXTENDED.highest_levels(3));
+    let third = update(&second, &[(TRANSACTIONS, 2), (JANUS_VERSION, FLOOR + 1)], false).unwrap();
+    assert_eq!(third, EXTENDED.highest_levels(FLOOR + 1));
     assert!(
         error(&third, &[(TRANSACTIONS, 0)], false).contains("unless the update is a downgrade")
     );
-    assert_eq!(update(&third, &[(TRANSACTIONS, 0)], true), Ok(levels(&[(JANUS_VERSION, 3)])));
-    assert!(error(&second, &[(JANUS_VERSION, 1)], true).contains("cannot be downgraded"));
-    assert!(error(&third, &[(JANUS_VERSION, 5)], false).contains("levels are 1 to 4"));
+    assert_eq!(
+        update(&third, &[(TRANSACTIONS, 0)], true),
+        Ok(levels(&[(JANUS_VERSION, FLOOR + 1)]))
+    );
+    assert!(error(&third, &[(JANUS_VERSION, FLOOR)], true).contains("cannot be downgraded"));
+    assert!(
+        error(&third, &[(JANUS_VERSION, FLOOR + 3)], false)
+            .contains(&format!("levels are {FLOOR} to {}", FLOOR + 2))
+    );
     assert!(error(&third, &[(TRANSACTIONS, -1)], true).contains("levels are 0 to 2"));
     assert!(error(&third, &[("metadata.version", 20)], false).contains("unknown feature"));
     assert!(error(&third, &[(GROUPS, 0), (GROUPS, 0)], false).contains("more than once"));
@@ -83,19 +87,19 @@ fn kafkas_features_depend_on_the_janus_version() {
 #[test]
 fn a_new_cluster_takes_the_highest_levels_that_are_not_pinned() {
     assert_eq!(
-        EXTENDED.levels_for_new_cluster(3, &levels(&[(JANUS_VERSION, 4)])),
-        EXTENDED.highest_levels(3)
+        EXTENDED.levels_for_new_cluster(FLOOR + 1, &levels(&[(JANUS_VERSION, FLOOR + 2)])),
+        EXTENDED.highest_levels(FLOOR + 1)
     );
     assert_eq!(
-        EXTENDED.levels_for_new_cluster(4, &levels(&[(JANUS_VERSION, 2)])),
-        levels(&[(JANUS_VERSION, 2)])
+        EXTENDED.levels_for_new_cluster(FLOOR + 2, &levels(&[(JANUS_VERSION, FLOOR)])),
+        levels(&[(JANUS_VERSION, FLOOR)])
     );
     assert_eq!(
-        EXTENDED.levels_for_new_cluster(4, &levels(&[(TRANSACTIONS, 1)])),
-        levels(&[(JANUS_VERSION, 4), (TRANSACTIONS, 1), (GROUPS, 1)])
+        EXTENDED.levels_for_new_cluster(FLOOR + 2, &levels(&[(TRANSACTIONS, 1)])),
+        levels(&[(JANUS_VERSION, FLOOR + 2), (TRANSACTIONS, 1), (GROUPS, 1)])
     );
-    assert!(EXTENDED.check_pinned(&levels(&[(JANUS_VERSION, 3), (GROUPS, 1)])).is_err());
-    assert!(EXTENDED.check_pinned(&levels(&[(JANUS_VERSION, 0)])).is_err());
+    assert!(EXTENDED.check_pinned(&levels(&[(JANUS_VERSION, FLOOR + 1), (GROUPS, 1)])).is_err());
+    assert!(EXTENDED.check_pinned(&levels(&[(JANUS_VERSION, FLOOR - 1)])).is_err());
 }
 
 fn controller() -> Controller {
@@ -107,10 +111,11 @@ fn controller() -> Controller {
     }
 }
 
-/// Returns a cluster at `janus.version` 1 in which broker 2 is fenced, and a request to upgrade it
+/// Returns a cluster at the floor in which broker 2 is fenced, and a request to upgrade it
 /// in which every server reports support for the latest level.
 fn cluster_and_upgrade_request() -> (ClusterImage, UpdateFeatures) {
     let image = ClusterImage::from_records(&[
+        Record::FeatureLevels(FeatureLevels::at(FLOOR)),
         Record::Controller(controller()),
         Record::Broker(broker(1, 1)),
         Record::Broker(Broker { fenced: true, ..broker(2, 2) }),
@@ -134,10 +139,10 @@ fn finalizing_writes_one_record_once() {
         Ok(vec![])
     );
     assert_eq!(
-        decide_feature_update(&image, &UpdateFeatures::upgrade_all_to_highest(INITIAL)),
+        decide_feature_update(&image, &UpdateFeatures::upgrade_all_to_highest(FLOOR)),
         Ok(vec![])
     );
-    let record = Record::FeatureLevels(FeatureLevels::at(LATEST));
+    let record = Record::FeatureLevels(FeatureLevels { epoch: 2, ..FeatureLevels::at(LATEST) });
     assert_eq!(decide_feature_update(&image, &request), Ok(vec![record.clone()]));
     image.apply(&record);
     assert_eq!(decide_feature_update(&image, &request), Ok(vec![]));
@@ -149,7 +154,7 @@ fn finalizing_names_every_server_that_is_not_ready() {
     let (mut image, mut request) = cluster_and_upgrade_request();
     image.apply(&Record::Broker(Broker { incarnation: Uuid::max(), ..broker(1, 3) }));
     request.reports.remove(&Server::Broker(2));
-    let outdated = SupportedLevelReport { incarnation: Some(Uuid::max()), max_level: INITIAL };
+    let outdated = SupportedLevelReport { incarnation: Some(Uuid::max()), max_level: FLOOR };
     request
         .reports
         .extend([(Server::Controller(101), Some(outdated)), (Server::Controller(102), None)]);
@@ -157,7 +162,7 @@ fn finalizing_names_every_server_that_is_not_ready() {
     for obstacle in [
         "broker 1 has just restarted",
         "broker 2 is unreachable",
-        "controller 101 only supports levels up to 1",
+        &format!("controller 101 only supports levels up to {FLOOR}"),
         "controller 102 is unreachable",
     ] {
         assert!(error.contains(obstacle), "{error}");
@@ -182,17 +187,6 @@ fn finalizing_is_rejected_during_a_mode_switch() {
 }
 
 #[test]
-fn an_auto_created_internal_topic_blocks_finalizing_but_one_from_kafka_does_not() {
-    let (mut image, request) = cluster_and_upgrade_request();
-    let name = "__transaction_state";
-    image.apply(&Record::Topic(Topic { name: name.into(), id: Uuid::max(), partitions: 1 }));
-    assert!(decide_feature_update(&image, &request).unwrap_err().to_string().contains(name));
-    let values = [("cleanup.policy".into(), "compact".into())].into();
-    image.apply(&Record::Config(Config { resource: ConfigResource::Topic(name.into()), values }));
-    assert!(decide_feature_update(&image, &request).is_ok());
-}
-
-#[test]
 fn records_errors_and_registrations_are_checked_against_the_level() {
     let initial = ClusterImage::default();
     let level = Record::FeatureLevels(FeatureLevels::at(LATEST));
@@ -202,8 +196,8 @@ fn records_errors_and_registrations_are_checked_against_the_level() {
         restrict_outcome_to_level(image, Ok(records.iter().copied().cloned().collect()), LATEST)
             .is_ok()
     };
-    assert!(!passes(&initial, &[&new]) && !passes(&initial, &[&new, &level]));
-    assert!(passes(&finalized, &[&new]) && passes(&initial, &[&level, &new]));
+    assert!(!passes(&initial, &[&new]) && passes(&finalized, &[&new]));
+    assert!(passes(&initial, &[&new, &level]), "a migration ends with its level");
     let error = Err(ControlError::InvalidFeatureUpdate("why".into()));
     assert_eq!(
         restrict_outcome_to_level(&finalized, error, INITIAL),
@@ -211,34 +205,14 @@ fn records_errors_and_registrations_are_checked_against_the_level() {
     );
 
     let register = Command::RegisterController(controller());
-    assert_eq!(check_command_level(&initial, &register, INITIAL), Ok(()));
+    let previous = ClusterImage::from_records(&[Record::FeatureLevels(FeatureLevels::at(FLOOR))]);
+    assert_eq!(check_command_level(&previous, &register, FLOOR), Ok(()));
+    assert!(check_command_level(&previous, &register, FLOOR - 1).is_err());
     assert_eq!(check_command_level(&finalized, &register, LATEST), Ok(()));
     assert!(matches!(
-        check_command_level(&finalized, &register, INITIAL),
+        check_command_level(&finalized, &register, FLOOR),
         Err(ControlError::UnsupportedVersion(_))
     ));
-}
-
-#[test]
-fn replica_states_need_level_4() {
-    let at = |level| ClusterImage::from_records(&[Record::FeatureLevels(FeatureLevels::at(level))]);
-    let command = Command::SetReplicaState(SetReplicaState {
-        broker: 1,
-        broker_epoch: 1,
-        topic_id: Uuid::max(),
-        partition: 0,
-        leader_epoch: 0,
-        state: ReplicaState::Offline,
-    });
-    let record =
-        Record::from(Partition { states: sample_replica_states(), ..partition("orders", 0, &[1]) });
-    for (level, is_allowed) in [(3, false), (4, true)] {
-        assert_eq!(check_command_level(&at(level), &command, LATEST).is_ok(), is_allowed);
-        assert_eq!(
-            restrict_outcome_to_level(&at(level), Ok(vec![record.clone()]), LATEST).is_ok(),
-            is_allowed
-        );
-    }
 }
 
 #[test]

@@ -49,7 +49,7 @@ struct Cluster {
 impl Cluster {
     fn new(brokers: BrokerId, partitions: &[&[BrokerId]]) -> Self {
         let mut cluster = Self { sizes: vec![100 * MIB; partitions.len()], ..Self::default() };
-        cluster.image.apply(&Record::FeatureLevels(FeatureLevels::at(5)));
+        cluster.image.apply(&Record::FeatureLevels(FeatureLevels::at(metadata::features::LATEST)));
         (1..=brokers).for_each(|id| cluster.start(id));
         for (index, replicas) in (0..).zip(partitions) {
             cluster.image.apply(&contract::partition("t", index, replicas).into());

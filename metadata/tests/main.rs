@@ -8,6 +8,7 @@ mod features;
 mod healing;
 mod images;
 mod memory;
+mod migration;
 mod mirror;
 mod precondition;
 mod properties;

@@ -12,7 +12,7 @@ mod steps;
 use std::collections::{BTreeMap, BTreeSet};
 
 use metadata::control::Election;
-use metadata::features::{INITIAL, LATEST, Level, REPLICA_STATES};
+use metadata::features::LATEST;
 use metadata::{
     BrokerId, ClusterImage, Command, ConfigResource, ControlError, ControllerSettings,
     FeatureLevels, Partition, Record, ReplicaState, TopicPartition, Uuid, decide,
@@ -39,8 +39,8 @@ struct AcknowledgedData {
 }
 
 impl ClusterModel {
-    fn new(elr_enabled: bool, level: Level) -> Self {
-        let levels = (level > INITIAL).then(|| Record::FeatureLevels(FeatureLevels::at(level)));
+    fn new(elr_enabled: bool) -> Self {
+        let levels = [Record::FeatureLevels(FeatureLevels::at(LATEST))];
         Self {
             defaults: ControllerSettings { elr_enabled, ..ControllerSettings::default() },
             image: ClusterImage::from_records(&levels),
@@ -167,9 +167,7 @@ impl ClusterModel {
                 unclean || known.unverified_last_elr_member().is_some(),
                 "{known:?} -> {after:?}"
             );
-            if before.janus_version() >= REPLICA_STATES {
-                assert_eq!(after.unclean_epoch(), Some(after.leader_epoch), "{after:?}");
-            }
+            assert_eq!(after.unclean_epoch(), Some(after.leader_epoch), "{after:?}");
             let allowed =
                 self.image.configs.values().any(|it| {
                     it.get("unclean.leader.election.enable").is_some_and(|it| it == "true")
@@ -269,7 +267,6 @@ impl ClusterModel {
 
     fn check_states(&self, it: &Partition, has_min_isr: bool) {
         let states = &it.states;
-        assert!(states.is_empty() || self.image.janus_version() >= REPLICA_STATES, "{it:?}");
         let mut listed =
             states.offline.iter().chain(&states.read_only).chain(&states.last_known_elr);
         assert!(listed.all(|id| it.replicas.contains(id)), "{it:?}");
@@ -297,9 +294,8 @@ proptest! {
     fn whatever_happens_the_cluster_is_valid_and_no_acknowledged_record_is_lost(
         steps in prop::collection::vec((step(), prop::option::weighted(0.1, 0..4usize)), 1..120),
         elr_enabled in prop::bool::weighted(0.8),
-        level in prop_oneof![1 => Just(INITIAL), 1 => Just(REPLICA_STATES - 1), 3 => Just(LATEST)],
     ) {
-        let mut world = ClusterModel::new(elr_enabled, level);
+        let mut world = ClusterModel::new(elr_enabled);
         for (step, cut) in &steps {
             world.run(step, *cut);
         }

@@ -42,10 +42,10 @@ fn execute(image: &mut ClusterImage, command: &Command) {
     plan(image, command).unwrap().iter().for_each(|it| image.apply(it));
 }
 
-fn cluster(level: i16) -> ClusterImage {
+fn cluster() -> ClusterImage {
     let active = Broker { fenced: false, ..broker(1, 1) };
     ClusterImage::from_records(&[
-        Record::FeatureLevels(FeatureLevels::at(level)),
+        Record::FeatureLevels(FeatureLevels::at(LATEST)),
         Record::Broker(active),
     ])
 }
@@ -79,7 +79,7 @@ fn commit(leader_epoch: i32, previous: Option<u64>, next: ManifestSummary) -> Co
 
 /// A cluster whose tier ends at offset 100, in manifest 1.
 fn tiered() -> ClusterImage {
-    let mut image = cluster(LATEST);
+    let mut image = cluster();
     execute(&mut image, &Command::CreateTopic(topic("t", TOPIC, &[ENABLE])));
     execute(&mut image, &commit(0, None, manifest(0, 1, 100)));
     image
@@ -153,14 +153,9 @@ fn only_an_explicit_request_deletes_a_tier() {
 }
 
 #[test]
-fn tiering_is_rejected_below_level_6_and_for_internal_topics() {
-    let create = |level, name| {
-        plan(&cluster(level), &Command::CreateTopic(topic(name, TOPIC, &[ENABLE])))
-            .unwrap_err()
-            .to_string()
-    };
-    assert!(create(5, "t").contains("janus features finalize"));
-    assert!(create(LATEST, "__consumer_offsets").contains("internal topic"));
+fn tiering_is_rejected_for_internal_topics() {
+    let create = Command::CreateTopic(topic("__consumer_offsets", TOPIC, &[ENABLE]));
+    assert!(plan(&cluster(), &create).unwrap_err().to_string().contains("internal topic"));
 }
 
 #[test]
@@ -198,7 +193,7 @@ fn a_tier_is_attached_once_and_before_its_topic_exists() {
             tiers: vec![(0, TIER)],
         })
     };
-    let mut image = cluster(LATEST);
+    let mut image = cluster();
     for record in plan(&image, &attach("t", TOPIC)).unwrap() {
         image.apply(&record);
         assert!(image.topics.is_empty() || image.tier_of(TOPIC, 0).is_some());

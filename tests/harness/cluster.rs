@@ -170,9 +170,9 @@ impl Cluster {
     }
 
     /// Starts an earlier version's cluster from `tests/fixtures`. The fixture has its own ports,
-    /// and `@DATA@` is the placeholder for its directory.
+    /// and `@DATA@` is the placeholder for its directory. It may await a migration.
     fn start_from_fixture(mode: Mode, version: &str) -> Self {
-        let cluster = Self::in_temp_dir(mode);
+        let mut cluster = Self::in_temp_dir(mode);
         let data = cluster.data_dir();
         std::fs::create_dir(&data).unwrap();
         let archive = format!("fixtures/{version}-{mode}.tar.gz");
@@ -202,7 +202,10 @@ impl Cluster {
                 }
             }
         }
-        cluster.up(&binaries(), "")
+        let up = cluster.janus("up --detach").run();
+        assert!(up.status.success() || up.stderr.contains("janus features finalize"), "{up}");
+        cluster.bootstrap = cluster.status()["bootstrap"].as_str().unwrap().to_owned();
+        cluster
     }
 
     fn in_temp_dir(mode: Mode) -> Self {

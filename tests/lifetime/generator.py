@@ -49,8 +49,9 @@ class Generator:
         options = {"mode": choose(("raft", "zookeeper")), "balancing": choose(("on", "off"))}
         options["kerberos"] = choose(("on", "off"))
         tiered = {"tiered": ",".join(self.random.sample(TIERABLE, choose((3, 5, len(TIERABLE)))))}
-        # The level of the latest release, or that of the programs, which tiered topics need.
-        options |= tiered if "tier" in self.features else choose(({"level": "5"}, {}, tiered))
+        options |= tiered if "tier" in self.features else choose(({}, tiered))
+        # The level of the previous release, or that of the programs.
+        options |= choose(({"level": "6"}, {}, {}))
         options["denied"] = ",".join(it for it in DENIABLE if self.random.random() < 0.5)
         for topic in TOPICS:
             if topic not in OPTIONAL_TOPICS or self.random.random() < 0.5:

@@ -1,5 +1,5 @@
 //! JanusMirror, the Janus-specific API through which `janus mirror` manages and writes mirrored
-//! topics. ApiVersions does not list it. Every broker that supports `janus.version` 5 serves it.
+//! topics. ApiVersions does not list it.
 //!
 //! `messages` has the requests and responses, `wire` their encoding, and `batch` the comparison of
 //! a mirrored batch with the source's.

@@ -33,7 +33,7 @@ pub enum MirrorRequest {
     /// Like `Create`, with a replication factor instead of the cluster's default.
     CreateReplicated(NewTopic, i16),
     /// The topics that the mirror with this name has promoted, and that were deleted or taken over
-    /// since. Brokers serve it from `janus.version` 6 on.
+    /// since.
     ListFormer(Arc<str>),
 }
 

@@ -93,8 +93,6 @@ pub struct PeerLiveness<'a> {
     /// two followers disconnected together, one could exceed `silence_max_ms` while the other still
     /// counted as connected.
     pub session_ms: i64,
-    /// Whether the cluster metadata keeps a record of past unclean leader elections.
-    pub stores_proofs: bool,
     /// Whether a broker is active and registered with the given broker epoch (-1 matches any).
     pub is_active: &'a dyn Fn(BrokerId, i64) -> bool,
     /// Given a broker id, returns the time since which this broker has received no Fetch request
@@ -328,12 +326,8 @@ impl Leader {
             }
         }
         // After an unclean election, propose the ISR even if it is unchanged, to clear the
-        // partition's `recovering` flag. The exception is when the metadata keeps no record of
-        // unclean elections. The flag is then the only way for followers to detect the election, so
-        // keep it until a follower joins the ISR.
-        let has_recovered = self.recovering
-            && (peers.stores_proofs || self.followers.is_empty())
-            && !mutants::active(Mutant::KeepAcceptedLoss);
+        // partition's `recovering` flag.
+        let has_recovered = self.recovering && !mutants::active(Mutant::KeepAcceptedLoss);
         // Any proposal also tells the controller that a new partition has a log.
         match changing.is_empty() && !has_recovered && !self.is_new {
             false => {

@@ -180,7 +180,6 @@ impl ScriptRunner {
         let is_active = |id: BrokerId, _: i64| !self.inactive.contains(&id);
         let silent_since_ms = |id: BrokerId| self.contacts.get(&id).copied().unwrap_or_default();
         let peers = PeerLiveness {
-            stores_proofs: true,
             now_ms: self.now_ms,
             lag_max_ms: LAG_MAX_MS,
             silence_max_ms: SILENCE_MAX_MS,

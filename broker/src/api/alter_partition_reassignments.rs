@@ -36,7 +36,7 @@ pub(super) async fn alter_partition_reassignments(
                 commands.push(match (wanted.replicas.clone(), &*context.client_id) {
                     (Some(replicas), id @ (PLANNER_CLIENT_ID | RELEASE_CLIENT_ID)) => {
                         let releases = id == RELEASE_CLIENT_ID;
-                        Command::planned_reassignment(&image, partition, replicas, releases)
+                        Command::PlanReassignment { partition, replicas, releases }
                     }
                     (replicas, _) => Command::ReassignPartition { partition, replicas },
                 });

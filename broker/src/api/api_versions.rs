@@ -3,7 +3,7 @@
 use kafka::ErrorCode;
 use kafka::messages::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};
 use kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
-use metadata::features::{FIXED, JANUS_VERSION, TABLE};
+use metadata::features::{FIXED, TABLE};
 
 use super::RequestContext;
 
@@ -33,10 +33,7 @@ pub(super) async fn api_versions(
     response.finalized_features_epoch = finalized.epoch;
     let stored = TABLE.supported(context.broker.build.max_level).into_iter();
     let stored = stored.map(|(name, range)| (name, range, finalized.level(name)));
-    let fixed = FIXED.iter().map(|it| {
-        let level = *it.levels_up_to(finalized.level(JANUS_VERSION)).end();
-        (it.feature, it.levels_up_to(context.broker.build.max_level), level)
-    });
+    let fixed = FIXED.iter().map(|it| (it.feature, it.levels.clone(), *it.levels.end()));
     for (name, range, level) in stored.chain(fixed.filter(|(_, _, level)| *level > 0)) {
         let (min_version, max_version) = range.into_inner();
         // Clients before version 4 reject a feature whose minimum level is 0 (KAFKA-17011).

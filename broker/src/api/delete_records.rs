@@ -10,7 +10,6 @@ use kafka::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
-use metadata::features::RELEASE_0_4;
 use metadata::{ClusterImage, Command, ControlError, Topic, is_internal_topic};
 use tokio::time::{Instant, timeout_at};
 
@@ -62,9 +61,7 @@ pub(super) async fn delete_records(
     }
     let mut results: Vec<&mut DeleteRecordsPartitionResult> =
         topics.iter_mut().flat_map(|it| &mut it.partitions).collect();
-    if image.janus_version() >= RELEASE_0_4 {
-        record_in_metadata(&context, &mut waiting, &mut results, deadline).await;
-    }
+    record_in_metadata(&context, &mut waiting, &mut results, deadline).await;
     loop {
         signal.take_changed();
         let image = context.broker.image();

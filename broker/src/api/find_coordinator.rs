@@ -75,10 +75,6 @@ fn find_one(
                 .filter(|it| !context.broker.self_fencing.is_stale_coordinator(it))
                 .and_then(|it| it.leader)
         }
-        // Transactions are disabled. Return this broker as the coordinator, so that the client
-        // fails on the following InitProducerId. Some clients would retry a FindCoordinator error
-        // forever.
-        Some(TRANSACTION_STATE_TOPIC) => Some(context.broker.options.id),
         Some(_) => {
             let error_message = Some(ShareGroupsDisabled.to_string().into());
             return Coordinator { error_message, ..reject(ErrorCode::InvalidRequest) };

@@ -1,14 +1,11 @@
 //! InitProducerId: the id and epoch of an idempotent or transactional producer.
 
-use std::sync::Once;
-
 use kafka::ErrorCode;
 use kafka::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use transaction_state::{Operation, ProducerIdAndEpoch};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::transactions::are_transactions_enabled;
 
 /// The first version that supports PRODUCER_FENCED.
 const FENCED_VERSION: i16 = 4;
@@ -47,16 +44,6 @@ async fn init(
         let id = broker.producer_ids.next(broker.options.id, &broker.membership).await?;
         return Ok(ProducerIdAndEpoch { id, epoch: 0 });
     };
-    if !are_transactions_enabled(&broker.image()) {
-        // The response has no error message field, so log the reason.
-        static WARNING: Once = Once::new();
-        WARNING.call_once(|| {
-            tracing::warn!(
-                "rejecting transactional producers: transactions need janus.version {}; run `janus features finalize`",
-                ::metadata::features::TRANSACTIONS
-            );
-        });
-    }
     let init = Operation::Init { timeout_ms: request.transaction_timeout_ms, held };
     broker.transactions.shards.run_producer_operation(&transactional_id, init).await
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use kafka::ErrorCode;
 use metadata::control::{CreateTopic, MirrorCommand, PartitionLeader, enables_tiering};
-use metadata::features::RELEASE_0_4;
 use metadata::{ClusterImage, Command, Mirror, Uuid};
 use mirror_protocol::{
     Append, BatchIdentity, Failure, Inspection, LogPosition, MirrorRequest, MirrorResponse,
@@ -50,14 +49,6 @@ async fn handle(
         }
         _ => context.broker.image(),
     };
-    if image.janus_version() < RELEASE_0_4 && !matches!(request, MirrorRequest::List { .. }) {
-        let reason = format!(
-            "mirrors need janus.version {RELEASE_0_4}, and the cluster is at {}; run `janus features \
-             finalize`",
-            image.janus_version()
-        );
-        return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
-    }
     Ok(match request {
         MirrorRequest::List { .. } => {
             MirrorResponse::Listed(image.mirrored_topics().map(|it| Mirror::clone(it)).collect())

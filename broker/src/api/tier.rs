@@ -2,7 +2,6 @@
 //! topics from it.
 
 use kafka::ErrorCode;
-use metadata::features::RELEASE_0_5;
 use metadata::{Command, REMOTE_STORAGE_ENABLE};
 use tier_protocol::{TierRequest, TierResponse};
 
@@ -20,14 +19,7 @@ pub(super) async fn tier(context: RequestContext, request: TierRequest) -> TierR
 }
 
 async fn handle(context: &RequestContext, request: TierRequest) -> Result<TierResponse, ApiError> {
-    let (broker, level) = (context.broker.clone(), context.broker.image().janus_version());
-    if level < RELEASE_0_5 && request != TierRequest::Status {
-        let reason = format!(
-            "tiered storage needs janus.version {RELEASE_0_5}, and the cluster is at {level}; run \
-             `janus features finalize`"
-        );
-        return Err(ApiError::new(ErrorCode::UnsupportedVersion, reason));
-    }
+    let broker = context.broker.clone();
     let commands = context.broker.tiers.commands();
     Ok(match request {
         TierRequest::Status => {

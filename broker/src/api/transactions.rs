@@ -12,7 +12,6 @@ use transaction_state::{Operation, ProducerIdAndEpoch, TransactionProtocol};
 
 use super::RequestContext;
 use crate::internal_topics;
-use crate::transactions::are_transactions_enabled;
 
 /// The first version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn that supports
 /// PRODUCER_FENCED.
@@ -68,9 +67,6 @@ async fn add_offsets(
     request: AddOffsetsToTxnRequest,
 ) -> Result<ProducerIdAndEpoch, ErrorCode> {
     let broker = &context.broker;
-    if !are_transactions_enabled(&broker.image()) {
-        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
-    }
     // Create `__consumer_offsets` if necessary. FindCoordinator normally creates it, but a producer
     // looks up the group coordinator only after AddOffsetsToTxn.
     internal_topics::ensure_exists(&broker.settings, &broker.membership, OFFSETS_TOPIC).await;

@@ -4,7 +4,7 @@ use kafka::messages::update_features::{FeatureUpdateKey, UpdatableFeatureResult}
 use kafka::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use metadata::Command;
 use metadata::control::UpdateFeatures;
-use metadata::features::{FIXED, FeatureUpdate, JANUS_VERSION, Level};
+use metadata::features::{FIXED, FeatureUpdate, FixedFeature};
 
 use super::RequestContext;
 use super::error::{ApiError, error_fields};
@@ -21,7 +21,7 @@ pub(super) async fn update_features(
     context: RequestContext,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
-    let outcome = match build_command(&request, context.broker.image().janus_version()) {
+    let outcome = match build_command(&request) {
         Ok(command) => {
             let mut outcomes =
                 forward(&context, &[command], request_timeout(request.timeout_ms)).await;
@@ -38,34 +38,24 @@ pub(super) async fn update_features(
     UpdateFeaturesResponse { error_code, error_message, results, ..Default::default() }
 }
 
-fn build_command(
-    request: &UpdateFeaturesRequest,
-    janus_version: Level,
-) -> Result<Command, ApiError> {
+fn build_command(request: &UpdateFeaturesRequest) -> Result<Command, ApiError> {
     if request.feature_updates.len() > UPDATES_MAX {
         let reason = format!("A request can update at most {UPDATES_MAX} features.");
         return Err(ApiError::invalid_request(reason));
     }
     let updates = request.feature_updates.iter().map(parse_update).collect::<Result<_, _>>()?;
     Ok(Command::UpdateFeatures(UpdateFeatures {
-        updates: without_fixed_features(updates, janus_version)?,
+        updates: without_fixed_features(updates)?,
         validate_only: request.validate_only,
         reports: Default::default(),
     }))
 }
 
 /// Drops the updates of features whose level is fixed in Janus. Fails if such an update requests a
-/// level that the feature has neither had nor gets with these updates.
-fn without_fixed_features(
-    mut updates: Vec<FeatureUpdate>,
-    janus_version: Level,
-) -> Result<Vec<FeatureUpdate>, ApiError> {
-    let raised = updates.iter().find(|it| it.feature == JANUS_VERSION);
-    let janus_version = raised.map_or(janus_version, |it| it.level.max(janus_version));
+/// level that the feature has never had.
+fn without_fixed_features(mut updates: Vec<FeatureUpdate>) -> Result<Vec<FeatureUpdate>, ApiError> {
     let mut reasons = Vec::new();
-    for fixed in FIXED {
-        let (feature, reason, levels) =
-            (fixed.feature, fixed.reason, fixed.levels_up_to(janus_version));
+    for FixedFeature { feature, levels, reason } in FIXED {
         if updates.iter().any(|it| it.feature == feature && !levels.contains(&it.level)) {
             reasons.push(format!("{feature} is fixed at {}, because {reason}", levels.end()));
         }

@@ -4,7 +4,6 @@
 use kafka::ErrorCode;
 use kafka::messages::write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use metadata::ClusterImage;
-use metadata::features::TRANSACTIONS;
 use transaction_state::TransactionProtocol;
 
 use super::RequestContext;
@@ -17,12 +16,6 @@ pub(super) async fn write_txn_markers(
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let (broker, image) = (&context.broker, context.broker.image());
-    // Reject a client's marker until the feature level enables transactions, because followers on
-    // an older release would not index the aborted transaction. Markers from brokers are accepted,
-    // since the sender may have seen the new level first.
-    if image.janus_version() < TRANSACTIONS && context.caller.authenticated_broker_id().is_none() {
-        return build_response(&request, || ErrorCode::UnsupportedVersion);
-    }
     if let Some(sender) = context.caller.authenticated_broker_id() {
         let led_since_ms = latest_leader_since_ms(&broker.replicas, &image, &request);
         if !broker.transactions.marker_fence.record_and_check_not_delayed(

@@ -212,6 +212,12 @@ async fn describe_quorum_after_delay(
     QueryResponse { endpoint, result }
 }
 
+pub(super) struct ActiveController {
+    pub(super) endpoint: String,
+    pub(super) client: ControllerClient,
+    pub(super) build: Option<grpc::Build>,
+}
+
 /// Queries all controllers concurrently until one reports that it is active, in an epoch no older
 /// than the newest that this broker has seen. If a controller is recovering a lost metadata store,
 /// this broker offers its own copy of the metadata.
@@ -224,7 +230,7 @@ pub(super) async fn find_active(
     received: &ReceivedMetadata,
     rejection: &LatestStoreConflict,
     is_new: bool,
-) -> Result<(String, ControllerClient), String> {
+) -> Result<ActiveController, String> {
     let (known, newest) = (&Arc::new(received.newest().clone()), received.controller_epoch());
     let mark = received.seen_metadata().map(|it| frame::encode(&it)).unwrap_or_default();
     let report = Some(grpc::StoreReport { node_id: options.registration.id, mark: mark.into() });
@@ -269,7 +275,17 @@ pub(super) async fn find_active(
         let is_active = response.active_epoch().is_some_and(|epoch| epoch >= newest);
         let mut connection = None;
         let problem = match response.result {
-            Ok((client, _)) if is_active => return Ok((response.endpoint, client)),
+            Ok((client, reply)) if is_active => {
+                // A controller that awaits a migration is active. It rejects the registration, but
+                // learns this broker's release from it.
+                rejection
+                    .record_reply(&grpc::DescribeQuorumReply { active_id: -1, ..reply.clone() });
+                return Ok(ActiveController {
+                    endpoint: response.endpoint,
+                    client,
+                    build: reply.build,
+                });
+            }
             Ok((client, reply)) => {
                 connection = Some(client);
                 rejection.record_reply(&reply);

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use metadata::codec::{self, DecodeError};
 use metadata::identity::{self, SeenMetadata, StoreConflict, StoreState};
-use metadata::{ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, Record};
+use metadata::migration::MigrationRequired;
+use metadata::{ClusterImage, ControllerEpoch, Offset, Position, Record};
 
 use super::{PositionedImage, epoch};
 
@@ -23,10 +24,6 @@ pub struct MetadataUpdate {
     /// Whether this update is a delta from the previous update on the same metadata stream. If so,
     /// `records` are exactly the changes that the controller made in between.
     pub incremental: bool,
-    /// The controller's records of topic deletions, reassignments and unclean elections that are
-    /// not stored in the image. The broker uses them, in addition to the stored ones, to decide
-    /// which logs it may delete.
-    pub deletion_proofs: Vec<DeletionProof>,
     /// `None` for a full snapshot.
     pub encoded: Option<EncodedDelta>,
 }
@@ -54,6 +51,8 @@ pub enum StreamError {
     Diverged { offset: Offset, found: u64, expected: u64 },
     #[error(transparent)]
     Rejected(#[from] StoreConflict),
+    #[error(transparent)]
+    BelowFloor(#[from] MigrationRequired),
 }
 
 /// Tracks the metadata that this broker has received from the controllers, across failovers.
@@ -157,7 +156,6 @@ impl ReceivedMetadata {
         }
         let PartialUpdate { full, records, batches } = std::mem::take(&mut self.chunks);
         let incremental = std::mem::take(&mut self.is_streaming) && !full;
-        let deletion_proofs = decode_deletion_proofs(&batch.deletion_proofs)?;
         let (epoch, offset) = (epoch::from_wire(batch.epoch), batch.offset);
         if (epoch, offset) < self.newest.position() && self.unchecked.is_none() {
             // Ignore a stale update from a controller that has since been replaced.
@@ -167,21 +165,18 @@ impl ReceivedMetadata {
         let mut image = if full { ClusterImage::default() } else { ClusterImage::clone(&known) };
         records.iter().for_each(|record| image.apply(record));
         let found = image.fingerprint.value();
-        match batch.fingerprint {
-            Some(expected) if expected != found => {
-                self.handle_fingerprint_mismatch(
-                    full,
-                    epoch,
-                    StreamError::Diverged { offset, found, expected },
-                )?;
-            }
-            // Skip verification of a delta without a fingerprint (image hash), because controllers
-            // of older releases send none.
-            None if !full => {}
-            Some(_) | None => self.fingerprint_check = FingerprintCheck::Same,
+        let expected = batch.fingerprint.unwrap_or_default();
+        if found == expected {
+            self.fingerprint_check = FingerprintCheck::Same;
+        } else {
+            let error = StreamError::Diverged { offset, found, expected };
+            self.handle_fingerprint_mismatch(full, epoch, error)?;
+        }
+        if image.needs_migration() {
+            return Err(MigrationRequired(image.janus_version()).into());
         }
         // Verify that the metadata store has not lost anything that this broker has already seen.
-        // Current controllers check this at registration, but older releases do not.
+        // The controller has checked that too, but may have loaded the store again since.
         if let Some(mark) = &self.unchecked {
             identity::check_store_has_seen_changes(
                 mark,
@@ -197,7 +192,6 @@ impl ReceivedMetadata {
             published: self.newest.clone(),
             records,
             incremental,
-            deletion_proofs,
             encoded: (!full).then(|| EncodedDelta { from, to: self.newest.id(), batches }),
         }))
     }
@@ -224,15 +218,6 @@ impl ReceivedMetadata {
         );
         Ok(())
     }
-}
-
-fn decode_deletion_proofs(bytes: &[u8]) -> Result<Vec<DeletionProof>, DecodeError> {
-    let records = if bytes.is_empty() { Vec::new() } else { codec::decode_records(bytes)? };
-    let deletion_proofs = records.into_iter().filter_map(|record| match record {
-        Record::DeletionProof(deletion_proof) => Some(deletion_proof),
-        _ => None,
-    });
-    Ok(deletion_proofs.collect())
 }
 
 #[cfg(test)]
@@ -326,14 +311,12 @@ mod tests {
     }
 
     #[test]
-    fn an_update_without_a_fingerprint_is_accepted() {
+    fn metadata_below_the_floor_is_never_applied() {
+        let all = [topic_record("a"), Record::Cluster(metadata::Cluster { id: "old".into() })];
         let mut received = ReceivedMetadata::default();
-        let all = ["a", "b"].map(topic_record);
-        assert!(received.push_chunk(batch(1, true, &all[..1], &all[..1])).unwrap().is_some());
-        let without_fingerprint =
-            grpc::MetadataBatch { fingerprint: None, ..batch(2, false, &all[1..], &[]) };
-        let update = received.push_chunk(without_fingerprint).unwrap().unwrap();
-        assert_eq!(update.published.image.partitions.len(), 2);
+        let error = received.push_chunk(batch(1, true, &all, &all)).unwrap_err();
+        assert!(matches!(error, StreamError::BelowFloor(MigrationRequired(1))), "{error}");
+        assert!(received.image().partitions.is_empty());
     }
 
     #[test]

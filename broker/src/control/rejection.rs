@@ -17,14 +17,19 @@ impl LatestStoreConflict {
         if let Some(conflict) = &reply.store_conflict
             && self.0.send_replace(Some(without_standby_fetch_times(reply.clone()))).is_none()
         {
-            tracing::error!("{}; this broker keeps its logs and metadata", conflict.message);
+            match conflict.needs_migration {
+                true => tracing::warn!("{}", conflict.message),
+                false => {
+                    tracing::error!("{}; this broker keeps its logs and metadata", conflict.message)
+                }
+            }
         }
     }
 
     /// Records that this broker found the metadata store to conflict with metadata it saw earlier.
     pub(super) fn record_conflict(&self, conflict: &StoreConflict) {
         let store_conflict =
-            Some(grpc::StoreConflict { message: conflict.to_string(), halted: false });
+            Some(grpc::StoreConflict { message: conflict.to_string(), ..Default::default() });
         self.record_reply(&DescribeQuorumReply {
             active_id: -1,
             store_conflict,
@@ -44,9 +49,13 @@ impl LatestStoreConflict {
         self.0.borrow().clone()
     }
 
+    pub fn conflict(&self) -> Option<grpc::StoreConflict> {
+        self.reply()?.store_conflict
+    }
+
     /// Describes how the metadata store conflicts with metadata seen earlier, and the remedy.
     pub fn message(&self) -> Option<String> {
-        Some(self.reply()?.store_conflict?.message)
+        Some(self.conflict()?.message)
     }
 
     /// Waits until a controller reports that it has stopped serving brokers, because its metadata

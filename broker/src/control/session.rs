@@ -10,7 +10,8 @@ use std::time::Duration;
 use grpc::auth::Credentials;
 use grpc::client::ControllerClient;
 use metadata::control::RegisterBroker;
-use metadata::features::Build;
+use metadata::features::{Build, FLOOR};
+use metadata::migration::OlderReleaseRunning;
 use metadata::{BrokerId, Command, ControlError, Record, Uuid, codec};
 use mutants::Mutant;
 use tokio::sync::{mpsc, watch};
@@ -71,6 +72,8 @@ pub enum SessionError {
          {0}. Give every broker its own node.id and advertised.listeners, then start this one again"
     )]
     Rejected(ControlError),
+    #[error(transparent)]
+    OlderRelease(#[from] OlderReleaseRunning),
 }
 
 /// The state that the broker requests in every heartbeat. A change triggers a heartbeat
@@ -174,10 +177,15 @@ impl ControllerSession {
                 &self.rejection,
                 is_new,
             );
-            let (endpoint, client) = tokio::select! {
+            let discovery::ActiveController { endpoint, mut client, build } = tokio::select! {
                 found = searching => found.map_err(SessionError::ForeignCluster)?,
                 () = self.updates.closed() => return Ok(()),
             };
+            if build
+                .is_none_or(|it| it.max_level < self.options.registration.build.max_level.into())
+            {
+                self.check_level(&mut client).await?;
+            }
             let reason = self.run_connection(&endpoint, client, &mut waiting).await;
             self.lease.suspend();
             let served = self.active.send_replace(None).is_some();
@@ -224,6 +232,19 @@ impl ControllerSession {
                 failures += 1;
             }
         }
+    }
+
+    /// Fails if a controller of an older release serves a cluster below the floor. A registration
+    /// there would make the previous release's next start look like one after a crash.
+    async fn check_level(&self, client: &mut ControllerClient) -> Result<(), OlderReleaseRunning> {
+        let cluster_id = self.options.cluster_id.to_string();
+        let request = grpc::DescribeQuorumRequest { cluster_id, ..Default::default() };
+        let reply = tokio::time::timeout(CALL_TIMEOUT, client.describe_quorum(request)).await;
+        // Without a response, the first metadata update is checked instead.
+        let Ok(Ok(reply)) = reply else { return Ok(()) };
+        let controller = reply.get_ref().answered_by;
+        let level = reply.get_ref().finalized_level().filter(|it| *it < FLOOR);
+        level.map_or(Ok(()), |level| Err(OlderReleaseRunning { controller, level }))
     }
 
     /// Registers with the active controller and runs the session until the connection ends.

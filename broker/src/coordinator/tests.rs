@@ -210,7 +210,7 @@ impl<const STRICT: bool> Fixture<STRICT> {
             removing_replicas: Default::default(),
             states: Default::default(),
         };
-        self.partition.apply_leader_and_isr(&state, ME, metadata::features::LATEST, monotonic_ms());
+        self.partition.apply_leader_and_isr(&state, ME, monotonic_ms());
         self.image.apply(&metadata::Record::Partition(state.into()));
         self.notify_leadership(leader_epoch, Some(self.partition.clone()));
     }

@@ -1,14 +1,13 @@
 //! Disposes of logs that this broker no longer serves. A log is deleted if its topic provably was.
 //! Otherwise it stays on disk, as a retired log or a stray.
 //!
-//! A topic's absence from the first update of a metadata stream proves nothing, because the store
-//! may have been replaced since the previous stream.
+//! A topic's absence from the metadata proves nothing, because the store may have been replaced.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use kafka::PartitionId;
-use metadata::{ClusterImage, DeletionProof, Record, TopicPartition, Uuid, deletion_proof};
+use metadata::{ClusterImage, Record, TopicPartition, Uuid};
 use mutants::Mutant;
 use partition_log::stray::LogSummary;
 use partition_log::{DeletedLog, Log, PartitionDirectoryKind, StorageError, stray};
@@ -20,17 +19,6 @@ use super::checkpoints::{CheckpointOffsets, LogDirectory, PartitionName, name_of
 use super::directories::Directories;
 use super::stray_entry::StrayEntry;
 use super::stray_store::{StrayStore, names_in, remove_files_in_background};
-
-/// The parts of a metadata update that show which topics were deleted on purpose. The
-/// broker uses them, together with the metadata image, to decide which logs are safe to delete.
-pub struct DeletionEvidence<'a> {
-    /// The previous metadata image, if it came from the same controller on the same stream. A topic
-    /// that has disappeared since that image was removed on purpose, not lost.
-    pub continues: Option<&'a ClusterImage>,
-    /// Records of topic deletions that the active controller made in its term, but
-    /// could not write to the metadata store.
-    pub deletion_proofs: &'a [DeletionProof],
-}
 
 /// The log of a replica that was taken out of service.
 pub struct ClosedLog {
@@ -99,29 +87,19 @@ impl LogDisposer {
     }
 
     /// Collects the evidence in a metadata update that allows logs to be deleted. Call it before
-    /// the update is applied.
-    pub fn record_evidence(
-        &self,
-        image: &ClusterImage,
-        records: &[Record],
-        evidence: &DeletionEvidence<'_>,
-    ) {
+    /// the update is applied. `is_incremental` says that it continues the previous update's stream.
+    pub fn record_evidence(&self, image: &ClusterImage, records: &[Record], is_incremental: bool) {
         let mut proofs = self.proofs();
         // Rebuild the index of deletion records from the image if it is too large, or if a new
         // metadata stream has started. A disaster recovery of the metadata may have undone
         // deletions that the previous controller reported.
-        if evidence.continues.is_none() || proofs.needs_rebuild() {
+        if !is_incremental || proofs.needs_rebuild() {
             *proofs = DeletionProofIndex::of(image);
         }
-        let derived =
-            evidence.continues.map(|before| deletion_proof::proofs_for_records(before, records));
-        let stored = records.iter().filter_map(|record| match record {
-            Record::DeletionProof(deletion_proof) => Some(deletion_proof),
-            _ => None,
-        });
-        for deletion_proof in stored.chain(evidence.deletion_proofs).chain(derived.iter().flatten())
-        {
-            proofs.add(deletion_proof);
+        for record in records {
+            if let Record::DeletionProof(proof) = record {
+                proofs.add(proof);
+            }
         }
     }
 

@@ -40,9 +40,6 @@ enum LogDirState {
 #[derive(Debug)]
 pub struct DiskStatus {
     states: Vec<LogDirState>,
-    /// Whether the controller tracks the state of each replica. If not, it can only take the whole
-    /// broker out of service, so one full directory stops the writes to all.
-    is_per_directory: bool,
     /// Whether startup log recovery has finished. Until then a disk failure simply restarts the
     /// process, because no partitions are being served yet.
     has_recovered: bool,
@@ -59,7 +56,7 @@ impl DiskStatus {
     pub fn is_read_only(&self) -> bool {
         let (full, failed) =
             (self.in_state(&LogDirState::Full).len(), self.in_state(&LogDirState::Failed).len());
-        full > 0 && (!self.is_per_directory || full + failed == self.states.len())
+        full > 0 && full + failed == self.states.len()
     }
 
     fn in_state(&self, state: &LogDirState) -> Vec<usize> {
@@ -80,12 +77,7 @@ pub struct DiskHealth {
 impl DiskHealth {
     pub fn new(directories: Vec<PathBuf>, host: Host, reserved_bytes: u64) -> Self {
         let states = vec![LogDirState::Available; directories.len()];
-        let status = watch::Sender::new(DiskStatus {
-            states,
-            is_per_directory: false,
-            has_recovered: false,
-            failure: None,
-        });
+        let status = watch::Sender::new(DiskStatus { states, has_recovered: false, failure: None });
         Self { directories, host, reserved_bytes, status, is_healthy: AtomicBool::new(true) }
     }
 
@@ -106,20 +98,6 @@ impl DiskHealth {
             self.is_healthy.store(has_space && !status.has_fatal_failure(), Ordering::Release);
             has_changed
         })
-    }
-
-    /// Sets whether a disk problem affects only its log directory, or the whole broker. This
-    /// depends on the feature level, so call it with each metadata image.
-    pub fn set_per_directory_failure_handling(&self, is_per_directory: bool) {
-        self.update_status(|status| {
-            std::mem::replace(&mut status.is_per_directory, is_per_directory) != is_per_directory
-        });
-        if !is_per_directory && let Some(&at) = self.failed_directories().first() {
-            self.request_process_exit(
-                &self.directories[at],
-                &"janus.version is too low for an offline directory",
-            );
-        }
     }
 
     pub(super) fn mark_log_recovery_done(&self) {
@@ -146,8 +124,7 @@ impl DiskHealth {
             return true;
         }
         let status = self.status.borrow();
-        status.is_per_directory
-            && !status.has_fatal_failure()
+        !status.has_fatal_failure()
             && self
                 .directory_containing(path)
                 .is_some_and(|at| status.states[at] == LogDirState::Available)
@@ -320,8 +297,7 @@ impl DiskHealth {
         let Some(at) = self.directory_containing(path) else { return false };
         let is_news = self.update_status(|status| {
             let working = status.states.iter().filter(|it| **it != LogDirState::Failed).count();
-            status.is_per_directory
-                && status.has_recovered
+            status.has_recovered
                 && working > 1
                 && std::mem::replace(&mut status.states[at], LogDirState::Failed)
                     != LogDirState::Failed
@@ -380,11 +356,9 @@ mod tests {
             (is_writable, health.status.borrow().is_read_only())
         };
         health.handle_write_error(&error(&paths[1], io::ErrorKind::StorageFull));
-        assert_eq!((state(), health.exhausted_directories()), (([false, false], false), vec![1]));
+        assert_eq!((state(), health.exhausted_directories()), (([true, false], false), vec![1]));
         health.declare_full(1);
-        assert_eq!((state(), health.full_directories()), (([false, false], true), vec![1]));
-        health.set_per_directory_failure_handling(true);
-        assert_eq!(state(), ([true, false], false));
+        assert_eq!((state(), health.full_directories()), (([true, false], false), vec![1]));
 
         health.handle_write_error(&error(&paths[0], io::ErrorKind::QuotaExceeded));
         health.declare_full(0);
@@ -398,16 +372,15 @@ mod tests {
     #[test]
     fn the_process_survives_a_failed_directory_only_if_another_one_works() {
         let paths = [PathBuf::from("/a"), PathBuf::from("/b")];
-        for (is_per_directory, has_recovered) in [(false, true), (true, false), (true, true)] {
+        for has_recovered in [false, true] {
             let health = DiskHealth::new(paths.to_vec(), Host::REAL, 0);
-            health.set_per_directory_failure_handling(is_per_directory);
             if has_recovered {
                 health.mark_log_recovery_done();
             }
             for _ in 0..2 {
                 health.handle_write_error(&error(&paths[0], io::ErrorKind::ReadOnlyFilesystem));
             }
-            let survives = is_per_directory && has_recovered;
+            let survives = has_recovered;
             assert_eq!(health.status.borrow().has_fatal_failure(), !survives);
             assert_eq!(paths.each_ref().map(|it| health.is_writable(it)), [false, survives]);
             health.handle_write_error(&error(&paths[1], io::ErrorKind::ReadOnlyFilesystem));

@@ -32,7 +32,7 @@ mod stray_store;
 
 pub use checkpoints::{CheckpointOffsets, LogDirectory, name_of};
 pub use directories::Directories;
-pub use disposal::{ClosedLog, DeletionEvidence};
+pub use disposal::ClosedLog;
 pub use health::{DiskHealth, DiskStatus};
 pub use inventory::Inventory;
 pub use manager::{LogManager, LogManagerOptions};

@@ -176,7 +176,7 @@ impl MonitoredServer for BrokerMonitoring {
         page.write_gauge(
             "janus_metadata_store_rejected",
             "Whether this server rejects the metadata store as empty, outdated, forked, foreign or edited",
-            u8::from(self.broker.membership.rejection.message().is_some()),
+            u8::from(self.broker.membership.rejection.conflict().is_some_and(|it| !it.needs_migration)),
         );
         self.process.write(page);
     }

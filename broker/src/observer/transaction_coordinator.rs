@@ -7,7 +7,6 @@ use telemetry::{Kind, MetricsPage};
 use transaction_state::State;
 
 use crate::broker::Broker;
-use crate::transactions::are_transactions_enabled;
 
 /// How long a scrape waits for the coordinator's shards, one per `__transaction_state` partition.
 const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,9 +46,7 @@ pub(super) fn write(page: &mut MetricsPage, broker: &Broker, image: &ClusterImag
         shards.iter().map(|it| it.state_bytes).max().unwrap_or(0),
     );
     let topic = TRANSACTION_STATE_TOPIC.into();
-    let led = image
-        .partitions_of(&topic)
-        .filter(|it| it.leader == Some(broker.options.id) && are_transactions_enabled(image));
+    let led = image.partitions_of(&topic).filter(|it| it.leader == Some(broker.options.id));
     page.write_gauge(
         "janus_transaction_state_loading_partitions",
         "Transaction state partitions that this broker leads and does not serve yet",

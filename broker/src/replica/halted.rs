@@ -3,7 +3,7 @@
 //!
 //! The replica fetcher only flags the halt, because handling it is slow. A background task then
 //! asks the controller to compare the logs. If the leader's log stays, the task copies the records
-//! to a stray, and truncates the replica. Below `janus.version` 5, an operator decides instead.
+//! to a stray, and truncates the replica.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use config::setting;
 use kafka::PartitionId;
-use metadata::features::RELEASE_0_4;
-use metadata::{BrokerId, ClusterImage, Command, ConfigResource};
+use metadata::{ClusterImage, Command, ConfigResource};
 use replica_state::FollowerHalt;
 use strays::HaltedFollower;
 use tokio::sync::Notify;
@@ -73,12 +72,12 @@ impl HaltedFollowers {
         self.prune_and_list_halted().iter().filter_map(|it| it.describe_halt()).collect()
     }
 
-    fn log_halt(&self, partition: &Partition, image: &ClusterImage) -> Result<(), HaltError> {
+    fn log_halt(&self, partition: &Partition) -> Result<(), HaltError> {
         let (halt, halted) =
             partition.halt_state().zip(partition.describe_halt()).ok_or(HaltError::NotHalted)?;
         let key = (partition.topic_id, partition.id.partition);
         let reported = self.lock().get_mut(&key).and_then(|it| it.1.replace(halt));
-        if reported != Some(halt) && can_compare_logs(image) {
+        if reported != Some(halt) {
             tracing::warn!(
                 "{}: the leader of epoch {} lacks offsets [{}, {}); asking the controller to compare \
                  the logs",
@@ -86,16 +85,6 @@ impl HaltedFollowers {
                 halt.leader_epoch,
                 halted.start_offset,
                 halted.end_offset
-            );
-        } else if reported != Some(halt) {
-            let HaltedFollower { topic, start_offset, end_offset, high_watermark, .. } = halted;
-            tracing::error!(
-                "{}: stopped replicating: the leader of epoch {} lacks offsets [{start_offset}, \
-                 {end_offset}), and this replica's high watermark is {high_watermark}. Run `janus \
-                 strays restore {topic} --replace` to make this replica the leader, or `janus strays \
-                 resume {topic}` to follow the leader and keep these records as a stray",
-                partition.id,
-                halt.leader_epoch
             );
         }
         Ok(())
@@ -153,14 +142,7 @@ pub async fn monitor_halted_followers(replicas: Arc<ReplicaManager>, membership:
     }
 }
 
-fn can_compare_logs(image: &ClusterImage) -> bool {
-    image.janus_version() >= RELEASE_0_4
-}
-
 async fn request_comparisons(replicas: &ReplicaManager, membership: &Membership) {
-    if !can_compare_logs(&membership.images.load()) {
-        return;
-    }
     let request = |replica: &Arc<Partition>| {
         let halt = replica.halt_state().filter(|it| !it.resumes)?;
         let is_due = halt.leader_epoch == replica.leader_epoch()
@@ -183,14 +165,6 @@ async fn request_comparisons(replicas: &ReplicaManager, membership: &Membership)
     }
 }
 
-/// Whether the follower is the target of a reassignment that no comparison of logs can unblock. Its
-/// records were a stray before the reassignment, or were never relied on, so they need no operator.
-fn blocks_reassignment(replica: &Partition, me: BrokerId, image: &ClusterImage) -> bool {
-    let partition = image.partitions.get(&replica.id);
-    !can_compare_logs(image)
-        && partition.is_some_and(|it| it.adding_replicas.contains(&me) && !it.isr.contains(&me))
-}
-
 /// Resumes each halted follower if the truncation is allowed, for example after an unclean
 /// election, and otherwise reports it. Returns false if any follower could not be handled.
 fn resume_or_report_halted(replicas: &ReplicaManager, image: &ClusterImage) -> bool {
@@ -204,12 +178,11 @@ fn resume_or_report_halted(replicas: &ReplicaManager, image: &ClusterImage) -> b
         let is_configured =
             configured.map_or(by_default, |it| it.trim().eq_ignore_ascii_case("true"));
         replicas.propagate_unclean_election(&partition);
-        let resumes = partition.halt_state().is_some_and(|it| it.resumes)
-            || partition.has_lost_comparison()
-            || blocks_reassignment(&partition, options.me, image);
+        let resumes =
+            partition.halt_state().is_some_and(|it| it.resumes) || partition.has_lost_comparison();
         let outcome = match is_configured || resumes || partition.missed_unclean_election() {
             true => halts.save_suffix_and_resume(replicas.logs(), &partition),
-            false => halts.log_halt(&partition, image),
+            false => halts.log_halt(&partition),
         };
         match outcome {
             Ok(()) | Err(HaltError::NotHalted) => {}

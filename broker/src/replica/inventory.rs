@@ -16,7 +16,7 @@ pub fn inventory(replicas: &ReplicaManager, image: &ClusterImage) -> io::Result<
     for partition in image.partitions_on(replicas.options().me) {
         let Some(topic) = image.topics.get(&partition.id.topic) else { continue };
         let state = match replicas.find(topic.id, partition.id.partition) {
-            Ok(replica) => replica.log_state(image.janus_version()),
+            Ok(replica) => replica.log_state(),
             Err(ReplicaError::NotLeader) => None,
             Err(_) => Some(LogState::Offline),
         };

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use kafka::PartitionId;
 use metadata::control::AlterPartition;
-use metadata::features::DATA_SAFETY;
 use metadata::{BrokerId, Command, ControlError, ControllerEpoch};
 use mutants::Mutant;
 use replica_state::{IsrProposal, IsrProposalOutcome, PeerLiveness};
@@ -152,7 +151,6 @@ impl IsrManager {
             lag_max_ms: self.options.lag_max_ms,
             silence_max_ms: self.follower_silence_max_ms(now_ms),
             session_ms: self.lease.session_ms().unwrap_or_default(),
-            stores_proofs: image.janus_version() >= DATA_SAFETY,
             is_active: &|id, epoch| {
                 let broker = image.brokers.get(&id);
                 image.is_active(id) && broker.is_some_and(|it| epoch < 0 || it.epoch == epoch)

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use kafka::PartitionId;
 use metadata::control::SetReplicaState;
-use metadata::features::REPLICA_STATES;
 use metadata::{BrokerId, ClusterImage, Command, ControlError, ReplicaState};
 use mutants::Mutant;
 use tokio::sync::{Notify, watch};
@@ -181,7 +180,7 @@ impl StateReporter {
         let changed = std::mem::take(&mut *self.states.lock());
         let has_health_changed = self.health.borrow_and_update().has_changed();
         let image = self.membership.images.load();
-        if image.janus_version() < REPLICA_STATES || mutants::active(Mutant::ElectOfflineReplica) {
+        if mutants::active(Mutant::ElectOfflineReplica) {
             self.due.clear();
             return Vec::new();
         }

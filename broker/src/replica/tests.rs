@@ -15,9 +15,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::space::MetadataForSpaceDecision;
 use super::*;
-use crate::logs::{
-    DeletionEvidence, Directories, LogDirectory, LogManager, LogManagerOptions, MoveError,
-};
+use crate::logs::{Directories, LogDirectory, LogManager, LogManagerOptions, MoveError};
 use crate::peer::PeerOptions;
 
 const ID: Uuid = Uuid::from_u128(7);
@@ -103,11 +101,7 @@ impl Broker {
 
     async fn update(&mut self, image: ClusterImage, incremental: bool) {
         let records = self.image.delta(&image);
-        let evidence = DeletionEvidence {
-            continues: incremental.then_some(&self.image),
-            deletion_proofs: &[],
-        };
-        self.replicas.logs().disposer().record_evidence(&image, &records, &evidence);
+        self.replicas.logs().disposer().record_evidence(&image, &records, incremental);
         self.replicas.apply_metadata_update(&image, &records).await;
         self.image = image;
     }
@@ -253,7 +247,9 @@ async fn a_deleted_topic_is_deleted_and_a_reassigned_replica_is_retired() {
             let root = tempdir().unwrap();
             let mut broker = Broker::start_with_records(root.path(), &[1]).await;
             match way {
-                "witnessed" => broker.apply_incremental_update(after.clone()).await,
+                "witnessed" => {
+                    broker.apply_incremental_update(with_deletion_proof(after.clone(), cause)).await
+                }
                 "at startup" => {
                     broker =
                         Broker::start(root.path(), &[1], with_deletion_proof(after.clone(), cause))
@@ -497,7 +493,7 @@ async fn the_replica_of_a_missing_directory_is_copied_only_if_it_fits() {
     let mut broker = Broker::start(root.path(), &[2], out_of_sync_image(1)).await;
     broker.receive_leader_size(8_001).await;
     let error = broker.replicas.offline().remove(0).error;
-    assert!(error.contains("needs 8001 bytes") && error.contains("only 8000 bytes"), "{error}");
+    assert!(error.contains("needs 8.0 kB") && error.contains("can spare only 8.0 kB"), "{error}");
     assert!(!log.exists());
 
     broker.receive_leader_size(8_000).await;
@@ -563,7 +559,6 @@ async fn a_copy_on_a_full_disk_is_deleted_once_its_leader_cannot_add_it_to_the_i
 async fn a_full_directory_gets_no_new_replicas_and_does_not_affect_the_others() {
     let root = tempdir().unwrap();
     let mut broker = Broker::start(root.path(), &[1, 2], ClusterImage::default()).await;
-    broker.replicas.logs().health().set_per_directory_failure_handling(true);
     broker.report_disk_full(0);
     broker.apply_incremental_update(in_sync_image(0)).await;
     broker.replicate(0, 10);
@@ -592,7 +587,6 @@ async fn a_follower_stays_halted_while_its_records_do_not_fit_into_a_stray() {
 async fn the_replica_of_a_failed_directory_is_copied_once_the_controller_has_it_as_offline() {
     let root = tempdir().unwrap();
     let mut broker = Broker::start_with_records(root.path(), &[1, 2]).await;
-    broker.replicas.logs().health().set_per_directory_failure_handling(true);
     broker.replicas.disks().fail_directory_at(&root.path().join("1/orders-0"), &"I/O error");
     // This metadata image may be outdated, so the replica must not be re-replicated until the
     // controller has marked it as offline.

@@ -12,7 +12,6 @@ use super::usage::FencingObserver;
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
 use crate::control::{MetadataCheckpoint, MetadataUpdate};
-use crate::logs::DeletionEvidence;
 use crate::replica::{RetiredLogCleaner, dynamic_settings, monitor_halted_followers};
 use crate::sizing;
 
@@ -32,7 +31,7 @@ impl MetadataApplier {
                 () = self.broker.replicas.wait_for_offline_retry() => {
                     let image = self.broker.image();
                     let states = self.broker.replicas.apply_metadata_update(&image, &[]).await;
-                    self.broker.replicas.on_image_published(&image, states);
+                    self.broker.replicas.on_image_published(states);
                     continue;
                 }
             };
@@ -73,16 +72,12 @@ impl MetadataApplier {
 
     async fn apply(
         &self,
-        MetadataUpdate { published, records, incremental, deletion_proofs, encoded }: MetadataUpdate,
+        MetadataUpdate { published, records, incremental, encoded }: MetadataUpdate,
     ) {
         let broker = &self.broker;
         let known = broker.image();
         self.fencing.observe(&known, &published.image, incremental);
-        let evidence = DeletionEvidence {
-            continues: incremental.then_some(&*known),
-            deletion_proofs: &deletion_proofs,
-        };
-        broker.replicas.logs().disposer().record_evidence(&published.image, &records, &evidence);
+        broker.replicas.logs().disposer().record_evidence(&published.image, &records, incremental);
         let position = MetadataPosition { epoch: published.epoch.into(), offset: published.offset };
         let applied =
             super::changes::record_leader_and_isr_changes(broker, &known, &records, position);
@@ -104,7 +99,7 @@ impl MetadataApplier {
         encoded.into_iter().for_each(|delta| self.checkpoint.offer(delta));
         broker.membership.images.publish(published);
         applied.into_iter().for_each(recorder::record);
-        broker.replicas.on_image_published(&broker.image(), states);
+        broker.replicas.on_image_published(states);
         if records.iter().any(|record| matches!(record, Record::TopicRemoved(_))) {
             broker.groups.topics_deleted();
             broker.share.coordinator().topics_deleted();

@@ -175,7 +175,7 @@ pub async fn run(
             Ok(Err(SessionError::ForeignCluster(reason))) => {
                 storage::wrong_cluster_error(&storage.locks, &reason)
             }
-            Ok(Err(error @ SessionError::Rejected(_))) => {
+            Ok(Err(error @ (SessionError::Rejected(_) | SessionError::OlderRelease(_)))) => {
                 tracing::error!("{error}");
                 config_error(error)
             }
@@ -228,7 +228,8 @@ async fn handle_disk_failure(broker: &Broker, path: Option<&Path>, reason: Strin
 /// Performs a controlled shutdown: waits up to [`CONTROLLED_SHUTDOWN_TIMEOUT`] for the controller
 /// to move leaderships away.
 async fn controlled_shutdown(broker: &Broker) {
-    let has_no_controller = broker.membership.rejection.reply().is_some();
+    let has_no_controller = broker.membership.rejection.reply().is_some()
+        || broker.membership.current_broker_epoch() < 0;
     if has_no_controller || !broker.settings.get(setting!("controlled.shutdown.enable")) {
         return;
     }

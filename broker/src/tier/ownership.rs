@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bucket::{Object, Version};
 use metadata::control::TierCommand;
-use metadata::features::RELEASE_0_5;
 use metadata::{ClusterImage, Uuid};
 use tier_state::{OWNER_BYTES_MAX, Owner, Standing, keys};
 use tier_store::TierStore;
@@ -105,9 +104,6 @@ impl Ownership {
     }
 
     async fn try_renew(&self, store: &TierStore) -> Result<Option<String>, TaskError> {
-        if self.services.image().janus_version() < RELEASE_0_5 {
-            return Ok(None);
-        }
         let seen = self.look(store).await?;
         let is_foreign = seen.standing == Standing::Foreign;
         {

@@ -30,7 +30,6 @@ use transaction_state::{BrokerTask, Config, Coordinator, TaskResult};
 pub use self::marker_fence::DelayedMarkerGuard;
 pub use self::marker_sender::MarkerSender;
 pub use self::shards::TransactionCoordinator;
-pub use self::state_topic::are_transactions_enabled;
 pub use self::verifier::{ProducerToVerify, Verifier};
 use crate::control::Membership;
 use crate::coordinator::TaskLauncher;

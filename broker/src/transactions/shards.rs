@@ -15,7 +15,7 @@ use transaction_state::{
     ProducerIdAndEpoch, Reply, Request, Response, TransactionMetadata, TransactionProtocol,
 };
 
-use super::state_topic::{are_transactions_enabled, state_partition};
+use super::state_topic::state_partition;
 use crate::control::ImagePublisher;
 use crate::coordinator::{Runtime, TaskLauncher};
 use crate::replica::{LeadershipChange, Partition};
@@ -52,10 +52,6 @@ impl TransactionCoordinator {
         id: &str,
         operation: Operation,
     ) -> Result<ProducerIdAndEpoch, ErrorCode> {
-        if !are_transactions_enabled(&self.images.load()) {
-            // Transactions are disabled. Return the only error that every client treats as fatal.
-            return Err(ErrorCode::TransactionalIdAuthorizationFailed);
-        }
         match self.call(id, Request::Run(id.into(), operation)).await? {
             Response::Producer(producer) => Ok(producer),
             _ => Err(ErrorCode::UnknownServerError),
@@ -121,9 +117,6 @@ impl TransactionCoordinator {
     }
 
     pub async fn describe(&self, id: &str) -> Result<TransactionMetadata, ErrorCode> {
-        if !are_transactions_enabled(&self.images.load()) {
-            return Err(ErrorCode::TransactionalIdNotFound);
-        }
         match self.call(id, Request::Describe(id.into())).await? {
             Response::Described(metadata) => Ok(metadata),
             _ => Err(ErrorCode::UnknownServerError),

@@ -17,7 +17,7 @@ use telemetry::Counter;
 use transaction_state::TransactionProtocol;
 
 use super::shards::TransactionCoordinator;
-use super::state_topic::{are_transactions_enabled, state_partition};
+use super::state_topic::state_partition;
 use crate::clock::now_ms;
 use crate::control::ImagePublisher;
 use crate::peer::PeerOptions;
@@ -117,9 +117,6 @@ impl Verifier {
         group_id: &str,
     ) -> Result<u64, ErrorCode> {
         let image = self.images.load();
-        if !are_transactions_enabled(&image) {
-            return Err(ErrorCode::TransactionalIdAuthorizationFailed);
-        }
         let topic = image.topics.get(OFFSETS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
         let partition =
             self.replicas.find(topic.id, group_state::partition_for(group_id, topic.partitions));
@@ -152,9 +149,6 @@ impl Verifier {
         partitions: &[TopicPartition],
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         let image = self.images.load();
-        if !are_transactions_enabled(&image) {
-            return Err(ErrorCode::TransactionalIdAuthorizationFailed);
-        }
         if verification.transactional_id.len() > i16::MAX as usize {
             return Err(ErrorCode::InvalidRequest);
         }

@@ -187,6 +187,14 @@ catalogue! {
                  recover`",
         manual: "docs/operations/recovery.md#before-you-start",
     }
+    MIGRATION_REQUIRED {
+        name: "migration_required",
+        title: "metadata that needs a migration",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Source,
+        remedy: "export the metadata, and run `janus features finalize`",
+        manual: "docs/operations/upgrading.md#migrating-older-data",
+    }
     VOTER_OUT_OF_SYNC {
         name: "voter_out_of_sync",
         title: "voter that cannot commit",

@@ -146,8 +146,6 @@ pub struct AclEntry {
 /// Why an ACL applies to no client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Inactivity {
-    #[error("address ranges take effect with janus.version 5")]
-    RangesDisabled,
     #[error(transparent)]
     Host(InvalidHost),
     #[error("the principal's type is not User")]
@@ -155,11 +153,10 @@ pub enum Inactivity {
 }
 
 impl AclEntry {
-    /// Why this entry applies to no client, in a cluster that does or does not match ranges.
-    pub fn inactivity(&self, matches_ranges: bool) -> Option<Inactivity> {
+    /// Why this entry applies to no client.
+    pub fn inactivity(&self) -> Option<Inactivity> {
         match self.host.parse::<HostPattern>() {
             Err(error) => Some(Inactivity::Host(error)),
-            Ok(host) if host.is_range() && !matches_ranges => Some(Inactivity::RangesDisabled),
             Ok(_) if !self.principal.as_str().starts_with("User:") => {
                 Some(Inactivity::PrincipalType)
             }
@@ -194,11 +191,11 @@ pub enum AclError {
 impl AclBinding {
     /// Checks an ACL that a user wants to create. As in Kafka, one with a host that matches no
     /// address may allow. It must not deny, or name a range, because its author would rely on it.
-    pub fn validate_new(&self, matches_ranges: bool) -> Result<(), AclError> {
+    pub fn validate_new(&self) -> Result<(), AclError> {
         self.validate()?;
         let is_relied_on =
             self.entry.permission == Permission::Deny || self.entry.host.contains('/');
-        let inactivity = self.entry.inactivity(matches_ranges);
+        let inactivity = self.entry.inactivity();
         let inactivity = inactivity.filter(|it| is_relied_on && *it != Inactivity::PrincipalType);
         inactivity.map_or(Ok(()), |it| Err(AclError::Inactive(it)))
     }

@@ -18,8 +18,6 @@ type NamedEntries<'a> = (&'a Arc<str>, &'a Arc<[AclEntry]>);
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Acls {
     patterns: OrdMap<(ResourceType, PatternType), EntriesByName>,
-    /// Whether the entries with an address range apply. They do once every server can match them.
-    pub matches_ranges: bool,
 }
 
 impl Acls {
@@ -61,9 +59,8 @@ impl Acls {
     /// The ACLs that apply to no client.
     pub fn inactive(&self) -> impl Iterator<Item = (AclBinding, Inactivity)> {
         self.iter().flat_map(|(pattern, entries)| {
-            let matches_ranges = self.matches_ranges;
             entries.iter().filter_map(move |entry| {
-                let reason = entry.inactivity(matches_ranges)?;
+                let reason = entry.inactivity()?;
                 Some((AclBinding { pattern: pattern.clone(), entry: entry.clone() }, reason))
             })
         })

@@ -66,7 +66,7 @@ impl Authorizer {
         let (mut has_acls, mut allowed) = (false, false);
         for (pattern_type, (name, entries)) in acls.matching_patterns(resource_type, name) {
             has_acls = true;
-            for entry in applicable_entries(acls, entries, client, operation) {
+            for entry in applicable_entries(entries, client, operation) {
                 if entry.permission == Permission::Deny {
                     let pattern =
                         ResourcePattern { resource_type, pattern_type, name: name.clone() };
@@ -93,7 +93,7 @@ impl Authorizer {
         allows("")
             || acls.iter().any(|(pattern, entries)| {
                 pattern.resource_type == ResourceType::Topic
-                    && applicable_entries(acls, entries, client, Operation::Write).next().is_some()
+                    && applicable_entries(entries, client, Operation::Write).next().is_some()
                     && match pattern.pattern_type {
                         PatternType::Literal => allows(&pattern.name),
                         // For a prefixed ACL, authorize a topic name that extends the prefix. The
@@ -106,7 +106,6 @@ impl Authorizer {
 
 /// The entries that apply to a client and an operation. `entries` is sorted by principal.
 fn applicable_entries<'a>(
-    acls: &'a Acls,
     entries: &'a [AclEntry],
     client: Client<'a>,
     operation: Operation,
@@ -116,8 +115,7 @@ fn applicable_entries<'a>(
         entries[first..].iter().take_while(move |it| it.principal.as_str() == principal)
     };
     of(client.principal.as_str()).chain(of(ANY_USER)).filter(move |entry| {
-        let matches =
-            |it: HostPattern| (acls.matches_ranges || !it.is_range()) && it.matches(client.address);
+        let matches = |it: HostPattern| it.matches(client.address);
         applies_to_operation(entry, operation) && entry.host.parse().is_ok_and(matches)
     })
 }

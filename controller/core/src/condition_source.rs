@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use conditions::{Condition, ConditionList, kinds};
 use metadata::can_stop::VoterSync;
+use metadata::migration::MigrationRequired;
 use metadata::{ClusterImage, ConfigResource, ControllerSettings};
 use telemetry::ConditionMonitor;
 use tokio::time::{Instant, sleep};
@@ -49,6 +50,10 @@ impl ControllerConditions {
             }
             // Only the active controller has the metadata and receives registrations.
             let Some(current) = self.publication.current() else { return };
+            if current.image.needs_migration() {
+                let level = current.image.janus_version();
+                return list.add(kinds::MIGRATION_REQUIRED, MigrationRequired(level));
+            }
             for (id, sync) in voter_sync(&quorum.members) {
                 let problem = match sync {
                     VoterSync::InSync => continue,

@@ -120,7 +120,7 @@ pub struct ActiveControllerDriver {
 impl ActiveControllerDriver {
     /// Acts as the active controller each time this controller is elected. Returns when the
     /// metadata store or all request senders are dropped. Cancellation safe.
-    pub async fn run(mut self) -> Result<(), ClusterIdMismatch> {
+    pub async fn run(mut self) -> anyhow::Result<()> {
         let mut leadership = self.store.leadership();
         let (mut fenced, mut served) = (None, None);
         while let Some(epoch) = self.wait_until_elected(&mut leadership, fenced).await {
@@ -138,7 +138,7 @@ impl ActiveControllerDriver {
                     info!("Resigned: the cluster switched to {} mode", mode.serves.mode());
                     fenced = Some(epoch);
                 }
-                StepDownReason::Lost | StepDownReason::Rejected(_) => {
+                StepDownReason::Lost | StepDownReason::Rejected(_) | StepDownReason::Reload => {
                     info!("Resigned: lost leadership of epoch {epoch}")
                 }
                 StepDownReason::Store(error @ CommitError::Fenced { .. }) => {
@@ -153,7 +153,7 @@ impl ActiveControllerDriver {
                     );
                     sleep(RELOAD_DELAY).await;
                 }
-                StepDownReason::Foreign(error) => return Err(error),
+                StepDownReason::Fatal(error) => return Err(error),
                 StepDownReason::Shutdown => break,
             }
         }
@@ -210,7 +210,11 @@ impl ActiveControllerDriver {
                 self.store_guard.advance_checkpoint();
             }
             self.publication.end_streams();
-            let StepDownReason::Rejected(conflict) = &ended else { return ended };
+            let conflict = match &ended {
+                StepDownReason::Rejected(conflict) => conflict,
+                StepDownReason::Reload => continue,
+                _ => return ended,
+            };
             // Report that the metadata store is inconsistent only if a retry finds it so again. The
             // first failed check may only mean that this controller has just lost its leadership.
             if backoff > RECHECK_BACKOFF {
@@ -275,10 +279,9 @@ impl ActiveControllerDriver {
         if let Some(found) = image.cluster_id.as_ref().filter(|it| ***it != self.options.cluster_id)
         {
             let expected = self.options.cluster_id.clone();
-            return StepDownReason::Foreign(ClusterIdMismatch {
-                found: found.to_string(),
-                expected,
-            });
+            return StepDownReason::Fatal(
+                ClusterIdMismatch { found: found.to_string(), expected }.into(),
+            );
         }
         if let Some(restored) = &self.bootstrap.restored
             && !self.store_guard.has_seen_metadata()
@@ -303,6 +306,9 @@ impl ActiveControllerDriver {
         );
         let position = MetadataPosition { epoch: epoch.into(), offset };
         record(Event::Loaded { position, partitions: image.partitions.len() });
+        if image.needs_migration() {
+            return self.await_migration(loaded, start, leadership).await;
+        }
         let Options { build, pinned_features, .. } = &self.options;
         let features = match image.cluster_id {
             None => Some(self.bootstrap.initial_levels_command(build, pinned_features).await),
@@ -328,8 +334,8 @@ fn resignation_cause(
         StepDownReason::Lost | StepDownReason::Store(CommitError::Fenced { .. }) => {
             ResignationCause::Deposed
         }
-        StepDownReason::Store(_) => ResignationCause::StoreUnavailable,
-        StepDownReason::Foreign(_) | StepDownReason::Rejected(_) => ResignationCause::StoreRejected,
+        StepDownReason::Store(_) | StepDownReason::Reload => ResignationCause::StoreUnavailable,
+        StepDownReason::Fatal(_) | StepDownReason::Rejected(_) => ResignationCause::StoreRejected,
         StepDownReason::Shutdown => ResignationCause::Shutdown,
     }
 }

@@ -7,19 +7,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
 
 use futures::future::join_all;
 use metadata::adopted::AdoptedMetadata;
 use metadata::backup::RestoredMetadata;
 use metadata::control::{Server, SupportedLevelReport, UpdateFeatures};
-use metadata::features::{Build, INITIAL, JANUS_VERSION, Level, Levels, TABLE, level_of};
+use metadata::features::{Build, FLOOR, JANUS_VERSION, Level, Levels, TABLE, level_of};
 use metadata::{ClusterImage, Command, ControllerId, Uuid};
 use mutants::Mutant;
+use tokio::time::Instant;
 use tracing::info;
 use util::locks;
 
 use crate::peers::Peers;
 use crate::watch::BrokerStreams;
+
+/// How long a server counts as running after its registration was rejected below the floor. It tries
+/// again well within this time.
+const WAITING_LIFETIME: Duration = Duration::from_secs(3);
 
 pub(crate) fn to_wire(build: &Build) -> grpc::Build {
     grpc::Build { id: build.id.clone(), max_level: build.max_level.into() }
@@ -52,8 +58,7 @@ impl FeatureBootstrap {
             let probes =
                 members.iter().map(|(id, endpoint)| peers.describe_quorum_of(*id, endpoint));
             for reply in join_all(probes).await.into_iter().flatten() {
-                level =
-                    Level::try_from(reply.bootstrap_level).unwrap_or(level).clamp(INITIAL, level);
+                level = Level::try_from(reply.bootstrap_level).unwrap_or(level).clamp(FLOOR, level);
             }
         }
         let levels = TABLE.levels_for_new_cluster(level, pinned);
@@ -68,8 +73,21 @@ pub(crate) struct ServerBuilds {
     /// The highest `janus.version` at which this controller would start a new cluster.
     pub(crate) bootstrap_level: Level,
     peers: Peers,
-    /// The incarnation ID and the software version that each registered server last reported.
-    reported: Mutex<BTreeMap<Server, (Uuid, Build)>>,
+    /// What each registered server last reported.
+    reported: Mutex<BTreeMap<Server, Report>>,
+}
+
+struct Report {
+    incarnation: Uuid,
+    build: Build,
+    received: Instant,
+}
+
+impl Report {
+    /// Whether the server runs, and waits for the migration of `image`.
+    fn awaits_migration(&self, image: &ClusterImage) -> bool {
+        image.needs_migration() && self.received.elapsed() < WAITING_LIFETIME
+    }
 }
 
 impl ServerBuilds {
@@ -80,7 +98,7 @@ impl ServerBuilds {
     }
 
     /// Records which software version a server runs, if `image` shows that this incarnation of the
-    /// server is registered.
+    /// server is registered, or that none can register.
     pub(crate) fn record(
         &self,
         image: &ClusterImage,
@@ -90,11 +108,13 @@ impl ServerBuilds {
     ) {
         let mut reported = self.lock();
         reported.retain(|server, _| server.incarnation(image).is_some());
-        if mutants::active(Mutant::TrustEarlierIncarnation) && build.max_level == INITIAL {
+        if mutants::active(Mutant::TrustEarlierIncarnation) && build.max_level == FLOOR {
             return;
         }
-        if server.incarnation(image) == Some(incarnation) {
-            reported.insert(server, (incarnation, build.clone()));
+        if server.incarnation(image).is_some_and(|it| it == incarnation || image.needs_migration())
+        {
+            let (build, received) = (build.clone(), Instant::now());
+            reported.insert(server, Report { incarnation, build, received });
         }
     }
 
@@ -121,12 +141,14 @@ impl ServerBuilds {
         });
         let mut reports: BTreeMap<_, _> = join_all(probes).await.into_iter().collect();
         let reported = self.lock();
-        for broker in image.brokers.values().filter(|it| connections.is_connected(it.id, it.epoch))
-        {
+        for broker in image.brokers.values() {
             let server = Server::Broker(broker.id);
-            let report = reported.get(&server).map(|(incarnation, build)| SupportedLevelReport {
-                incarnation: Some(*incarnation),
-                max_level: build.max_level,
+            let is_connected = connections.is_connected(broker.id, broker.epoch);
+            let report =
+                reported.get(&server).filter(|it| is_connected || it.awaits_migration(image));
+            let report = report.map(|it| SupportedLevelReport {
+                incarnation: Some(it.incarnation),
+                max_level: it.build.max_level,
             });
             reports.insert(server, report);
         }
@@ -153,14 +175,15 @@ impl ServerBuilds {
         let servers: BTreeSet<Server> = Server::registered(image).chain(members).collect();
         let reported = self.lock();
         let describe = |server: Server| {
-            let current =
-                reported.get(&server).filter(|(it, _)| server.incarnation(image) == Some(*it));
+            let current = reported.get(&server).filter(|it| {
+                server.incarnation(image) == Some(it.incarnation) || it.awaits_migration(image)
+            });
             let own = (server == Server::Controller(self.peers.me)).then_some(&self.own);
             let (Server::Controller(id) | Server::Broker(id)) = server;
             grpc::ServerBuild {
                 id,
                 controller: matches!(server, Server::Controller(_)),
-                build: own.or(current.map(|(_, build)| build)).map(to_wire),
+                build: own.or(current.map(|it| &it.build)).map(to_wire),
             }
         };
         let finalized = image.feature_levels.as_deref().cloned().unwrap_or_default();
@@ -173,7 +196,7 @@ impl ServerBuilds {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Server, (Uuid, Build)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Server, Report>> {
         locks::lock(&self.reported)
     }
 }

@@ -36,6 +36,7 @@ pub mod identity;
 mod kafka_clients;
 pub mod liveness;
 pub mod metrics;
+mod migration;
 pub mod node;
 mod peers;
 pub mod quorum;

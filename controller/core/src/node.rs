@@ -257,7 +257,7 @@ impl ControllerNode {
         let ended = tokio::select! {
             ended = driver.run() => match ended {
                 Ok(()) => Err(anyhow!("the metadata store has stopped")),
-                Err(foreign) => Err(foreign.into()),
+                Err(error) => Err(error),
             },
             served = server::serve(listener, tls, routes, stopping) => served.context("serve gRPC"),
             () = multiplexer.run(&peers, &publication) => {
@@ -268,7 +268,7 @@ impl ControllerNode {
             never = monitor.report_to_voters_while_unchecked(&peers) => never,
             never = ports.discover_reachable_ports(), if probes => never,
             never = watch_for_external_edits(&*quorum, &publication, &store_guard) => never,
-            never = standby.run() => never,
+            older = standby.run() => Err(older.into()),
             never = heartbeats.watch_lease_holders() => never,
             never = handover.transfer_when_isolated(&heartbeats) => never,
         };

@@ -1,16 +1,16 @@
 //! The standby's task, which registers this controller with the active one.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
-use tracing::{debug, error, info};
+use tracing::{debug, info, warn};
 
 use grpc::{DescribeQuorumReply, SubmitReply, SubmitRequest};
-use metadata::features::Build;
+use metadata::features::{Build, FLOOR};
+use metadata::migration::OlderReleaseRunning;
 use metadata::{Command, ControlError, Controller, ControllerId, Leadership, codec};
 
 use crate::features;
@@ -19,7 +19,7 @@ use crate::peers::{PeerError, Peers};
 const SUBMIT_DEADLINE: Duration = Duration::from_secs(5);
 /// Short, because the first attempt usually finds the new leader still loading the metadata.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Why a registration failed.
 #[derive(Debug, thiserror::Error)]
@@ -55,8 +55,9 @@ pub(crate) struct StandbyRegistrar {
 
 impl StandbyRegistrar {
     /// Registers this controller again whenever the leader changes or has lost the registration, as
-    /// after `janus quorum remove` and `add`. Never returns. Cancellation safe.
-    pub(crate) async fn run(&self) -> ! {
+    /// after `janus quorum remove` and `add`. Returns only if this controller must not join the
+    /// cluster. Cancellation safe.
+    pub(crate) async fn run(&self) -> OlderReleaseRunning {
         let mut leadership = self.leadership.clone();
         loop {
             let leader = leadership.borrow_and_update().leader;
@@ -66,34 +67,42 @@ impl StandbyRegistrar {
                     // Stop registering: the store has closed, and the process is about to exit.
                     pending().await
                 },
-                never = registering => match never {},
+                older = registering => return older,
             }
         }
     }
 
     /// Does nothing if this controller is the leader, whose event loop registers it.
-    async fn stay_registered(&self, leader: Option<ControllerId>) -> Infallible {
+    async fn stay_registered(&self, leader: Option<ControllerId>) -> OlderReleaseRunning {
         if let Some(leader) = leader.filter(|leader| *leader != self.me.id) {
-            while self.register(leader).await {
+            loop {
+                self.register(leader).await;
+                if let Some(older) = self.check_level(leader).await {
+                    return older;
+                }
                 self.unregistered.notified().await;
             }
         }
         pending().await
     }
 
-    /// Registers this controller with `leader`, retrying until it is accepted or its software
-    /// version is rejected. Returns whether it was accepted.
-    async fn register(&self, leader: ControllerId) -> bool {
-        let mut backoff = BACKOFF_MIN;
+    /// Only an older release accepts a registration below the floor. This controller would stall
+    /// that cluster once it is elected.
+    async fn check_level(&self, leader: ControllerId) -> Option<OlderReleaseRunning> {
+        let endpoint = self.peers.other_member_endpoints().remove(&leader)?;
+        let level = self.peers.describe_quorum_of(leader, &endpoint).await?.finalized_level()?;
+        (level < FLOOR).then_some(OlderReleaseRunning { controller: leader, level })
+    }
+
+    /// Registers this controller with `leader`, retrying until it is accepted.
+    async fn register(&self, leader: ControllerId) {
+        let (mut backoff, mut was_rejected) = (BACKOFF_MIN, false);
         loop {
             match self.try_register(leader).await {
-                Ok(()) => {
-                    info!("Registered with the active controller {leader}");
-                    return true;
-                }
-                Err(RegistrationError::Rejected(ControlError::UnsupportedVersion(reason))) => {
-                    error!("Controller {leader} rejected the registration: {reason}");
-                    return false;
+                Ok(()) => return info!("Registered with the active controller {leader}"),
+                Err(RegistrationError::Rejected(reason)) if !was_rejected => {
+                    warn!("Controller {leader} rejected the registration: {reason}");
+                    was_rejected = true;
                 }
                 Err(reason) => debug!("Not registered with controller {leader} yet: {reason}"),
             }

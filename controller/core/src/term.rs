@@ -28,7 +28,7 @@ use util::clock::now_ms;
 
 use crate::availability::AvailabilityRecorder;
 use crate::batch::{BATCH_COMMANDS_MAX, CommandRequest, DecidedBatch, RemainingRecords};
-use crate::driver::{ActiveControllerDriver, ClusterIdMismatch, LeaderBalanceOptions};
+use crate::driver::{ActiveControllerDriver, LeaderBalanceOptions};
 use crate::healing::HealingDriver;
 use crate::switch::freeze::MetadataWriteFreeze;
 use crate::switch::progress::{SwitchCommitState, SwitchPhase, SwitchReadiness};
@@ -87,7 +87,10 @@ pub(crate) enum StepDownReason {
     /// controller.
     Left(ModeRecord),
     Store(CommitError),
-    Foreign(ClusterIdMismatch),
+    /// A migration has changed the store, which must be loaded again.
+    Reload,
+    /// This controller must exit.
+    Fatal(anyhow::Error),
     /// The store failed the identity check: it conflicts with metadata that servers have seen.
     Rejected(StoreConflict),
     Shutdown,
@@ -464,9 +467,8 @@ impl<'a> ActiveControllerTerm<'a> {
         self.respond(finished);
         self.queued = if self.driver.requests.is_empty() { Duration::ZERO } else { committing };
         if before.janus_version() < self.committed.image.janus_version() {
-            // The feature level was raised, so the metadata may now support the record that stores
-            // this controller's term. Queue a command, so that another batch runs and writes that
-            // record.
+            // A new store can record this controller's term only once it has feature levels. Queue
+            // a command, so that another batch runs and writes that record.
             self.queue.push_back(CommandRequest::internal(Command::Reconcile));
         }
         let metrics = &self.driver.metrics;
@@ -644,8 +646,8 @@ impl<'a> ActiveControllerTerm<'a> {
 }
 
 /// Returns the record that adds this term to the store's history of terms (lineage), unless the
-/// image already has it. It must precede all other changes of the term.
-fn lineage_record(image: &ClusterImage, start: TermStart) -> Option<Record> {
+/// image already has it or cannot store it yet. It must precede all other changes of the term.
+pub(crate) fn lineage_record(image: &ClusterImage, start: TermStart) -> Option<Record> {
     let lineage = image.lineage.as_deref();
     let is_due =
         image.janus_version() >= DATA_SAFETY && lineage.is_none_or(|it| !it.ends_with(&start));

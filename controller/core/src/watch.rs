@@ -11,12 +11,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use bytes::Bytes;
 use futures::{Stream, stream};
 use grpc::{Leases, MetadataBatch};
-use imbl::OrdMap;
-use metadata::deletion_proof::DELETION_PROOFS_MAX;
-use metadata::features::DATA_SAFETY;
 use metadata::{
-    BrokerId, ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, PreparedCommit,
-    Record, codec, deletion_proof,
+    BrokerId, ClusterImage, ControllerEpoch, Offset, Position, PreparedCommit, Record, codec,
 };
 use mutants::Mutant;
 use tokio::sync::watch;
@@ -63,10 +59,6 @@ pub struct CommittedDelta {
 pub struct PublishedImage {
     snapshot: CommittedImage,
     change: Option<CommittedDelta>,
-    /// The replica deletions of this controller term, keyed by offset and sequence number. A broker
-    /// needs such a record before it may remove a log. They are kept in memory while the feature
-    /// level is too low to persist them.
-    deletion_proofs: OrdMap<(Offset, u64), DeletionProof>,
     full: OnceLock<Arc<[Bytes]>>,
     /// A cached, encoded delta to this image, with the ID of the older image that it starts from.
     cached_delta: OnceLock<(ImageId, Arc<[Bytes]>)>,
@@ -81,34 +73,6 @@ impl Deref for PublishedImage {
 }
 
 impl PublishedImage {
-    /// Returns the in-memory deletion proofs (records that permit a broker to remove a log),
-    /// including those for the topics that `change` deletes. `next` is the image after `change`.
-    fn deletion_proofs_after(
-        &self,
-        change: &CommittedDelta,
-        next: &CommittedImage,
-    ) -> OrdMap<(Offset, u64), DeletionProof> {
-        let mut deletion_proofs = self.deletion_proofs.clone();
-        if self.image.janus_version() < DATA_SAFETY {
-            for new in deletion_proof::proofs_for_records(&self.image, &change.commit.records) {
-                deletion_proofs.insert((next.offset, new.sequence), new);
-                if deletion_proofs.len() > DELETION_PROOFS_MAX {
-                    deletion_proofs = deletion_proofs.without_min().1;
-                }
-            }
-        }
-        deletion_proofs
-    }
-
-    fn encode_deletion_proofs(&self, from: Offset) -> Bytes {
-        let records: Vec<Record> = self
-            .deletion_proofs
-            .range((from, 0)..)
-            .map(|(_, it)| Record::DeletionProof(*it))
-            .collect();
-        if records.is_empty() { Bytes::new() } else { codec::encode_records(&records).into() }
-    }
-
     fn encode_full(&self) -> Arc<[Bytes]> {
         self.full.get_or_init(|| encode_chunks(&self.image.records())).clone()
     }
@@ -149,15 +113,7 @@ impl MetadataPublisher {
     pub fn publish(&self, snapshot: CommittedImage, change: Option<CommittedDelta>) {
         self.cache_image(snapshot.clone());
         let (full, cached_delta) = (OnceLock::new(), OnceLock::new());
-        let deletion_proofs = match (self.current(), &change) {
-            (Some(before), Some(change))
-                if (before.epoch, before.offset) == (snapshot.epoch, change.after) =>
-            {
-                before.deletion_proofs_after(change, &snapshot)
-            }
-            _ => OrdMap::new(),
-        };
-        let published = PublishedImage { snapshot, change, deletion_proofs, full, cached_delta };
+        let published = PublishedImage { snapshot, change, full, cached_delta };
         self.current.send_replace(Some(Arc::new(published)));
     }
 
@@ -221,15 +177,7 @@ impl MetadataPublisher {
         current.mark_changed();
         let queue = VecDeque::new();
         let leases = Box::new(leases);
-        let state = StreamState {
-            current,
-            epoch,
-            sent,
-            queue,
-            deletion_proofs_from: 0,
-            leases,
-            _connection: connection,
-        };
+        let state = StreamState { current, epoch, sent, queue, leases, _connection: connection };
         stream::unfold(state, |mut state| async move {
             let batch = state.next().await?;
             Some((Ok(batch), state))
@@ -242,9 +190,6 @@ struct StreamState {
     current: watch::Receiver<Option<Arc<PublishedImage>>>,
     epoch: Option<ControllerEpoch>,
     sent: Option<CommittedImage>,
-    /// The offset from which this stream has yet to send deletion proofs (records that permit a
-    /// broker to remove a log).
-    deletion_proofs_from: Offset,
     queue: VecDeque<MetadataBatch>,
     /// Returns how brokers must prove that they are alive (heartbeats, znodes) under a metadata
     /// image.
@@ -265,7 +210,6 @@ impl StreamState {
                 return None;
             }
             self.queue = self.build_update_batches(&newest);
-            self.deletion_proofs_from = newest.offset + 1;
             self.sent = Some(newest.snapshot.clone());
         }
     }
@@ -287,10 +231,6 @@ impl StreamState {
             leases: (index == last).then(|| (self.leases)(&newest.image)),
             fingerprint: (index == last).then(|| newest.image.fingerprint.value()),
             left: String::new(),
-            deletion_proofs: match index == last {
-                true => newest.encode_deletion_proofs(self.deletion_proofs_from),
-                false => Bytes::new(),
-            },
         };
         chunks.iter().enumerate().map(batch).collect()
     }

@@ -12,6 +12,7 @@ use grpc::{
     DescribeQuorumReply, DescribeQuorumRequest, FoundQuorumRequest, GiveUpStoresRequest,
     MetadataCopy, ReadMetadataRequest, SubmitRequest,
 };
+use metadata::features::{LATEST, Level};
 use metadata::recovery::RecoveryCommand;
 use metadata::switch::StoreHint;
 use metadata::{Command, ControllerId, codec};
@@ -73,7 +74,14 @@ impl QuorumStatus {
     /// Whether a controller has stopped serving because its store conflicts with metadata that
     /// servers have seen.
     pub(crate) fn is_halted(&self) -> bool {
-        self.0.values().any(|(view, _)| view.store_conflict.as_ref().is_some_and(|it| it.halted))
+        let mut conflicts = self.0.values().flat_map(|(view, _)| &view.store_conflict);
+        conflicts.any(|it| it.halted && !it.needs_migration)
+    }
+
+    /// The highest `janus.version` that this tool and all responding controllers support.
+    pub(crate) fn highest_level(&self) -> Level {
+        let builds = self.0.values().flat_map(|(view, _)| &view.build);
+        builds.filter_map(|it| it.max_level.try_into().ok()).fold(LATEST, Level::min)
     }
 
     /// The controller that a majority of the voters reports as active. A minority is not enough: it

@@ -30,6 +30,8 @@ pub enum Error {
     UnknownCopy { name: String, known: Vec<String> },
     #[error("{name} is an export of cluster {cluster_id}, not of this one")]
     ForeignExport { name: String, cluster_id: String },
+    #[error("the copy cannot be migrated, so recover it with the release that wrote it: {0}")]
+    NotMigratable(String),
     #[error("the recovery was not confirmed")]
     Declined,
     #[error(

@@ -7,7 +7,10 @@ use std::sync::Arc;
 use metadata::identity::is_same_cluster;
 use metadata::log_election::{self, awaited_brokers};
 use metadata::log_report::{LogReports, LogState};
-use metadata::{Broker, BrokerId, ClusterImage, ControllerId, Partition, Position, Record, Uuid};
+use metadata::{
+    Broker, BrokerId, ClusterImage, ControllerId, FeatureLevels, Partition, Position, Record, Uuid,
+    migration,
+};
 use mutants::Mutant;
 use serde::Serialize;
 
@@ -48,6 +51,8 @@ pub struct Plan {
     pub omitted_topics: Vec<OmittedTopic>,
     pub omitted_configs: Vec<OmittedConfig>,
     pub omitted_access: Vec<OmittedAccessChange>,
+    /// What changes because the copy is below the lowest supported `janus.version`.
+    pub migration: Vec<String>,
     /// Partitions that get no leader unless the operator accepts data loss.
     pub waiting: Vec<WaitingPartition>,
     #[serde(skip)]
@@ -101,10 +106,18 @@ impl Plan {
         let (restored_topics, omitted_topics) =
             topics::find_restored_and_omitted_topics(survey, source, replaces_store);
         let mut image = ClusterImage::clone(&source.image);
+        if source.origin == Origin::Logs {
+            image.apply(&Record::FeatureLevels(levels_of_rebuilt_metadata(survey)));
+        }
+        if let Some(obstacle) = migration::obstacles(&image).pop() {
+            return Err(Error::NotMigratable(obstacle));
+        }
+        let migration = migration::effects(&image, None);
         for topic in &restored_topics {
             topic.request.records(&image).iter().for_each(|record| image.apply(record));
         }
         if replaces_store {
+            image = migration::migrated(&image);
             add_brokers_from_newer_copies(&mut image, survey, source);
             clear_isrs(&mut image, survey, source);
             raise_counters(&mut image, survey);
@@ -121,6 +134,7 @@ impl Plan {
         });
         Ok(Self {
             replaces_store,
+            migration,
             copies: survey.non_empty_copies().map(|copy| summary(copy, source)).collect(),
             silent_controllers: controllers
                 .iter()
@@ -336,4 +350,13 @@ fn summary(copy: &ImageCopy, source: &ImageCopy) -> CopySummary {
         partitions: copy.image.partitions.len(),
         status,
     }
+}
+
+/// The feature levels of metadata that is rebuilt from the logs. A cluster that is known not to be
+/// finalized keeps its levels, because servers of the previous release may have to join it.
+fn levels_of_rebuilt_metadata(survey: &SurvivingMetadata) -> FeatureLevels {
+    let copies = survey.non_empty_copies().filter(|it| !it.image.topics.is_empty());
+    let newest = copies.max_by_key(|it| it.position).map(|it| migration::migrated(&it.image));
+    let known = newest.and_then(|it| it.feature_levels.as_deref().cloned());
+    known.unwrap_or_else(|| FeatureLevels::at(survey.quorum.highest_level()))
 }

@@ -260,10 +260,8 @@ fn the_plan_names_an_offline_last_replica_and_a_missing_member_of_the_last_known
     let remembered = ReplicaStates { last_known_elr: vec![2], ..Default::default() };
     assert_eq!(blocking_brokers(remembered.clone(), &[open_log(0, 10)]), [2]);
     assert!(blocking_brokers(remembered, &[open_log(0, 10), open_log(0, 10)]).is_empty());
-    assert!(
-        blocking_brokers(ReplicaStates::default(), &[open_log(0, 10)]).is_empty(),
-        "the timeout applies"
-    );
+    let any = blocking_brokers(ReplicaStates::default(), &[open_log(0, 10)]);
+    assert_eq!(any, [2], "any replica may have synced more");
 }
 
 fn partition_awaiting_log_ends() -> Partition {

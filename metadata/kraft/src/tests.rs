@@ -203,7 +203,7 @@ fn unsupported_entries_are_named_until_they_are_removed() {
     assert!(["tokens", "migration"].iter().all(|it| named.contains(it)), "{named}");
     let acls = log.read().unwrap().image.acls;
     let ranges = security::AclFilter { host: Some("10.0.0.0/8".into()), ..Default::default() };
-    assert!(acls.matches_ranges && acls.find(&ranges).len() == 1);
+    assert!(acls.find(&ranges).len() == 1);
     let (denial, token) = (
         [&[1, 19, 0], &id[..], &[0]].concat(),
         [&[1, 26, 0], &*encode_compact_string("id"), &[0]].concat(),

@@ -1,8 +1,8 @@
 //! The replication throttles that Janus sets for its moves, as changes to dynamic configs.
 //!
-//! They use Kafka's keys, which an operator may also set. So from `janus.version` 5, each change
-//! records what Janus has added, in the same config resource. The tools and the controller remove
-//! exactly that when the move ends.
+//! They use Kafka's keys, which an operator may also set. So each change records what Janus has
+//! added, in the same config resource. The tools and the controller remove exactly that when the
+//! move ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 

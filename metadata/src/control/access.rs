@@ -3,10 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use security::{
-    AclBinding, AclEntry, AclError, Inactivity, Permission, QuotaEntity, QuotaKey, Rate,
-    ResourcePattern,
-};
+use security::{AclBinding, AclEntry, Permission, QuotaEntity, QuotaKey, Rate, ResourcePattern};
 use serde::{Deserialize, Serialize};
 
 use super::{CommandResult, ControlError};
@@ -29,12 +26,7 @@ pub fn validate_new_acl(image: &ClusterImage, acl: &AclBinding) -> Result<(), Co
     if image.acls.get(&acl.pattern).binary_search(&acl.entry).is_ok() {
         return Ok(());
     }
-    acl.validate_new(image.acls.matches_ranges).map_err(|error| match error {
-        AclError::Inactive(Inactivity::RangesDisabled) => {
-            ControlError::UnsupportedVersion(format!("{error}; run `janus features finalize`"))
-        }
-        _ => invalid(error),
-    })
+    acl.validate_new().map_err(invalid)
 }
 
 /// Adds ACLs. Deny entries come first, so that a partial commit never allows what the whole request

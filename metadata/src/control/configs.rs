@@ -72,7 +72,7 @@ pub(super) fn check_topic(
 ) -> Result<(), ControlError> {
     let broker = cluster_default_broker_settings(state);
     config::validate_topic_configs(&broker, values).map_err(ControlError::InvalidConfig)?;
-    tier_settings::check_topic(state.image, &broker, name, &BTreeMap::new(), values)?;
+    tier_settings::check_topic(&broker, name, &BTreeMap::new(), values)?;
     check_size(values)
 }
 
@@ -207,7 +207,7 @@ fn validate_config_change(
     match resource {
         ConfigResource::Topic(name) => {
             let broker = cluster_default_broker_settings(state);
-            tier_settings::check_topic(state.image, &broker, name, before, after)?;
+            tier_settings::check_topic(&broker, name, before, after)?;
         }
         ConfigResource::Broker(_) | ConfigResource::BrokerDefault
             if touched.contains_key("log.cleanup.policy") =>

@@ -24,7 +24,7 @@ use mutants::Mutant;
 
 use super::replica_states;
 use super::state::CommandContext;
-use crate::{BrokerId, BrokerIds, Partition, ReplicaState, log_election};
+use crate::{BrokerId, BrokerIds, Partition, ReplicaState};
 
 /// The parameters of one partition's leader election and ISR update: the election type, and any
 /// brokers whose state differs from the metadata image.
@@ -88,7 +88,6 @@ impl<'a> ElectionRules<'a> {
         self.stopped_uncleanly.is_some_and(|id| *partition.elr == [id])
             && partition.isr.is_empty()
             && partition.replicas.len() > 1
-            && self.state.image.janus_version() >= log_election::LEVEL
             && !self.state.defaults.unclean_recovery_timeout.is_zero()
             && !self.state.unclean_leader_election(&partition.id.topic)
     }
@@ -157,7 +156,7 @@ pub(super) fn edit_partition_and_elect(
     }
     replica_states::update(rules.state, before, &mut after, min_insync_replicas);
     if is_unclean {
-        replica_states::record_unclean_election(rules.state, &mut after);
+        replica_states::record_unclean_election(&mut after);
     }
     if after == *before {
         return None;

@@ -9,8 +9,11 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Command, CommandResult, ControlError};
-use crate::features::{FeatureLevels, FeatureUpdate, INITIAL, JANUS_VERSION, Level, Levels, TABLE};
-use crate::{BrokerId, ClusterImage, ConfigResource, ControllerId, Record};
+use crate::features::{
+    FLOOR, FeatureLevels, FeatureUpdate, JANUS_VERSION, LATEST, Level, Levels, TABLE, level_of,
+};
+use crate::migration::{self, MigrationRequired};
+use crate::{BrokerId, ClusterImage, ControllerId, ModeRecord, Record};
 
 /// The maximum number of reasons that the error message of a rejected upgrade lists.
 const OBSTACLES_MAX: usize = 20;
@@ -106,13 +109,15 @@ pub(super) fn update(image: &ClusterImage, request: &UpdateFeatures) -> CommandR
                 .into(),
         ));
     }
-    let next = FeatureLevels { epoch: current.epoch.saturating_add(1), levels };
-    let target = next.level(JANUS_VERSION);
+    let target = level_of(&levels, JANUS_VERSION);
+    if target < FLOOR {
+        return Err(migration_required(image));
+    }
     // Check that servers and topics are ready only if `janus.version` rises. Every registered
     // server already supports the current version, and all features that it enables.
     if target > image.janus_version() {
         let mut obstacles = unready_servers(image, request, target);
-        obstacles.extend(reserved_topic_name_conflicts(image));
+        obstacles.extend(migration::obstacles(image));
         if obstacles.len() > OBSTACLES_MAX {
             let more = obstacles.split_off(OBSTACLES_MAX).len();
             obstacles.push(format!("and {more} more"));
@@ -124,7 +129,7 @@ pub(super) fn update(image: &ClusterImage, request: &UpdateFeatures) -> CommandR
             )));
         }
     }
-    Ok(if request.validate_only { Vec::new() } else { vec![Record::FeatureLevels(next)] })
+    Ok(if request.validate_only { Vec::new() } else { migration::migrate(image, levels) })
 }
 
 fn unready_servers(image: &ClusterImage, request: &UpdateFeatures, target: Level) -> Vec<String> {
@@ -134,40 +139,41 @@ fn unready_servers(image: &ClusterImage, request: &UpdateFeatures, target: Level
     if mutants::active(Mutant::FinalizeWithoutFencedBroker) {
         reports.retain(|server, _| !matches!(server, Server::Broker(id) if !image.is_active(*id)));
     }
+    // Below the floor no broker can register, so none is known by its incarnation. One that is
+    // down cannot return with an older release, because its registration would be rejected.
+    let registers = |server| !image.needs_migration() || matches!(server, Server::Controller(_));
+    // Without a lineage, only a broker can tell that the store was restored from a backup. That is
+    // harder once the migration has raised the store's offset.
+    let is_unverified = image.lineage.is_none()
+        && reports.keys().any(|it| !registers(*it))
+        && reports.iter().all(|(server, report)| registers(*server) || report.is_none());
     let obstacle = |(server, report): (Server, Option<SupportedLevelReport>)| match report {
+        None if !registers(server) => None,
         None => Some(format!("{server} is unreachable (start it, or remove it from the cluster)")),
         Some(SupportedLevelReport { max_level, .. }) if max_level < target => {
             Some(format!("{server} only supports levels up to {max_level} (upgrade it)"))
         }
         Some(SupportedLevelReport { incarnation, .. })
-            if incarnation != server.incarnation(image)
+            if registers(server)
+                && incarnation != server.incarnation(image)
                 && !mutants::active(Mutant::TrustEarlierIncarnation) =>
         {
             Some(format!("{server} has just restarted (try again)"))
         }
         Some(_) => None,
     };
-    reports.into_iter().filter_map(obstacle).collect()
+    let unverified = "no broker has compared its metadata with the store (start the brokers)";
+    let obstacles = reports.into_iter().filter_map(obstacle);
+    obstacles.chain(is_unverified.then(|| unverified.to_owned())).collect()
 }
 
-/// Returns a message for each topic that has a name reserved for an internal topic, but was created
-/// as an ordinary topic. Such a topic is recognized by its missing `cleanup.policy`, which internal
-/// topics always have.
-fn reserved_topic_name_conflicts(image: &ClusterImage) -> impl Iterator<Item = String> {
-    let is_ordinary = |name: &&str| {
-        let config = image.configs.get(&ConfigResource::Topic((*name).into()));
-        image.topics.contains_key(*name)
-            && config.is_none_or(|it| !it.contains_key("cleanup.policy"))
-    };
-    // A broker that predates feature levels auto-creates these topics as ordinary ones.
-    let reserved = crate::INTERNAL_TOPICS.iter().filter(|it| it.enabled_from.is_some());
-    reserved.map(|it| it.name).filter(is_ordinary).map(|name| {
-        format!("topic {name} is an ordinary topic with the name of an internal one (delete it)")
-    })
+fn migration_required(image: &ClusterImage) -> ControlError {
+    ControlError::UnsupportedVersion(MigrationRequired(image.janus_version()).to_string())
 }
 
 /// Rejects a command above the finalized level, and the registration of a server that does not
-/// support that level. `sender` is the highest `janus.version` that the sender supports.
+/// support that level. `sender` is the highest `janus.version` that the sender supports. Below the
+/// floor, it allows only the migration and what removes an obstacle to it.
 pub fn check_command_level(
     image: &ClusterImage,
     command: &Command,
@@ -181,10 +187,12 @@ pub fn check_command_level(
         )));
     }
     match command {
-        // Allow these commands at any feature level, because only the active controller has to
-        // decode them. The function `restrict_outcome_to_level` separately checks the level of the records that they
-        // produce.
-        Command::UpdateFeatures(_) | Command::Recover(_) | Command::ElectReplica { .. } => Ok(()),
+        // Only the active controller has to decode these. `restrict_outcome_to_level` checks the
+        // records that they produce.
+        Command::UpdateFeatures(_)
+        | Command::ChangeMode(ModeRecord { next: None, .. })
+        | Command::RemoveController { .. } => Ok(()),
+        _ if image.needs_migration() => Err(migration_required(image)),
         _ => require_level(finalized, command.required_janus_version()),
     }
 }
@@ -201,18 +209,17 @@ pub fn restrict_outcome_to_level(
         true => ControlError::InvalidRequest(error.to_string()),
         false => error,
     })?;
-    let mut finalized = image.janus_version();
-    for record in &records {
-        if let Record::FeatureLevels(levels) = record {
-            finalized = levels.level(JANUS_VERSION);
-        }
-        require_level(finalized, record.required_janus_version())?;
-    }
+    let raised = records.iter().find_map(|record| match record {
+        Record::FeatureLevels(levels) => Some(levels.level(JANUS_VERSION)),
+        _ => None,
+    });
+    let finalized = raised.unwrap_or(image.janus_version());
+    records.iter().try_for_each(|it| require_level(finalized, it.required_janus_version()))?;
     if mutants::active(Mutant::WriteAboveLevel)
-        && finalized == INITIAL
+        && finalized < LATEST
         && matches!(records.last(), Some(Record::Broker(_)))
     {
-        records.push(Record::FeatureLevels(FeatureLevels::default()));
+        records.push(Record::FeatureLevels(FeatureLevels::at(LATEST)));
     }
     Ok(records)
 }

@@ -96,7 +96,7 @@ fn elect_for_truncation(
     let before = led_partition(state, leader, |it| matches!(it, MirrorState::Stopped(_)))?;
     let tier = tier::after_truncation(state.image, leader, offset)?;
     let mut after = Partition { recovering: true, ..before.with_epochs_bumped_above(0) };
-    replica_states::record_unclean_election(state, &mut after);
+    replica_states::record_unclean_election(&mut after);
     // The log may continue below the offset at which it was restarted.
     after.states = after.states.with_log(LogFacts::default());
     Ok(tier.into_iter().chain([after.into()]).collect())

@@ -45,15 +45,13 @@ pub use self::state::{ControllerSettings, effective_min_isr};
 pub use self::tier::TierCommand;
 pub use self::tier_settings::is_enabled as enables_tiering;
 pub use self::topic::check_name as check_topic_name;
-use crate::features::DATA_SAFETY;
 use crate::{
     BrokerId, ClusterImage, ConfigResource, Controller, ControllerId, Listener, ModeRecord, Record,
     ReplicaState, TopicPartition, UserCredential, deletion_proof,
 };
 pub use placement::{brokers_without_rack, empty_brokers, topics_lacking_replicas};
 
-/// The message of the [`ControlError::PolicyViolation`] for `delete.topic.enable=false`. It has no
-/// error variant of its own, because brokers of earlier releases could not decode one.
+/// The message of the [`ControlError::PolicyViolation`] for `delete.topic.enable=false`.
 pub const DELETION_DISABLED: &str = "Topic deletion is disabled.";
 
 /// A request to the controller to change the metadata. Commands are sent over gRPC, so variants are
@@ -133,8 +131,7 @@ pub enum Command {
         id: ControllerId,
     },
     UpdateFeatures(UpdateFeatures),
-    /// A step of a metadata recovery. It writes ordinary records, so it works at every feature
-    /// level.
+    /// A step of a metadata recovery.
     Recover(crate::recovery::RecoveryCommand),
     /// Makes `broker` the partition's leader by an unclean election, for `janus strays restore`.
     /// `log_epoch` is the last leader epoch in the log that the broker will serve.
@@ -177,21 +174,6 @@ pub enum Command {
     },
     Mirror(MirrorCommand),
     Tier(TierCommand),
-}
-
-impl Command {
-    /// [`Self::PlanReassignment`], or its equivalent below `janus.version` 5.
-    pub fn planned_reassignment(
-        image: &ClusterImage,
-        partition: TopicPartition,
-        replicas: Vec<BrokerId>,
-        releases: bool,
-    ) -> Self {
-        match image.janus_version() >= crate::features::RELEASE_0_4 {
-            true => Self::PlanReassignment { partition, replicas, releases },
-            false => Self::ReassignPartition { partition, replicas: Some(replicas) },
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -301,9 +283,7 @@ pub fn decide(
     command: &Command,
 ) -> CommandResult {
     let mut records = decide_changes(defaults, image, command)?;
-    if image.janus_version() >= DATA_SAFETY {
-        deletion_proof::append_proofs_and_evict_oldest(image, &mut records);
-    }
+    deletion_proof::append_proofs_and_evict_oldest(image, &mut records);
     Ok(records)
 }
 

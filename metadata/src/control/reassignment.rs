@@ -10,7 +10,6 @@ use std::sync::Arc;
 use super::election::{ElectionRules, edit_partition_and_elect};
 use super::state::CommandContext;
 use super::{CommandResult, placement, replica_states, topic};
-use crate::features::RELEASE_0_4;
 use crate::{BrokerId, BrokerIds, ControlError, LogFacts, Partition, Record, TopicPartition, Uuid};
 
 /// Starts or changes a reassignment; `None` cancels the one in progress. Returns no records if the
@@ -63,7 +62,7 @@ pub(super) fn elect_replica_uncleanly(
         partition_epoch: before.partition_epoch + 1,
         ..Partition::clone(before)
     };
-    replica_states::record_unclean_election(state, &mut after);
+    replica_states::record_unclean_election(&mut after);
     // The operator wants the records of the restored log, whichever offsets were deleted since.
     after.states = after.states.with_log(LogFacts::default());
     Ok(vec![Record::from(after)])
@@ -78,7 +77,7 @@ fn begin(
     topic::check_assignment(state, target, None)?;
     placement::check_uncordoned(state.image, &without(target, &partition.replicas))?;
     let mut after = with_target(state, partition, target)?;
-    if let Some(is_explicit) = is_explicit.filter(|_| state.image.janus_version() >= RELEASE_0_4) {
+    if let Some(is_explicit) = is_explicit {
         after.states = after.states.with_explicit_assignment(is_explicit);
     }
     topic::check_size_after_reassignment(state, partition, &after)?;

@@ -22,7 +22,7 @@ pub(super) fn decide(state: CommandContext<'_>, step: &RecoveryCommand) -> Comma
                 let min_isr = state.min_insync_replicas(&after);
                 replica_states::update(state, partition, &mut after, min_isr);
                 if after.recovering && after.leader.is_some() {
-                    replica_states::record_unclean_election(state, &mut after);
+                    replica_states::record_unclean_election(&mut after);
                 }
                 Some(Record::from(after))
             });

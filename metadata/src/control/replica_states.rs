@@ -1,12 +1,11 @@
 //! Keeps a partition's replica states (such as offline or read-only) consistent with its replicas,
-//! ISR and ELR. Below `janus.version` 4 they stay empty.
+//! ISR and ELR.
 //!
 //! An operator's election of an offline replica raises the leader epoch, so that a delayed report
 //! from its broker cannot undo it. It also sets `recovering`, which lets that leader start with an
 //! empty log, but only once.
 
 use super::state::CommandContext;
-use crate::features::REPLICA_STATES;
 use crate::{BrokerId, Partition, ReplicaStates};
 
 /// Updates `after.states` when a partition changes from `before` to `after`.
@@ -16,9 +15,6 @@ pub(super) fn update(
     after: &mut Partition,
     min_isr: usize,
 ) {
-    if state.image.janus_version() < REPLICA_STATES {
-        return;
-    }
     let mut states = ReplicaStates::clone(&after.states);
     let is_replica = |id: &BrokerId| after.replicas.contains(id);
     states.offline.retain(is_replica);
@@ -44,10 +40,7 @@ pub(super) fn update(
 /// Updates the replica states after an unclean election of the partition's leader. The leader's log
 /// becomes authoritative. If the leader's replica was offline, that state is cleared, and the
 /// broker starts with an empty or restored log.
-pub(super) fn record_unclean_election(state: CommandContext<'_>, partition: &mut Partition) {
-    if state.image.janus_version() < REPLICA_STATES {
-        return;
-    }
+pub(super) fn record_unclean_election(partition: &mut Partition) {
     let mut states = ReplicaStates::clone(&partition.states);
     states.unclean_epoch = Some(partition.leader_epoch);
     states.last_known_elr.clear();

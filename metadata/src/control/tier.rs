@@ -208,7 +208,7 @@ fn verify(
     let mut after = before.with_epochs_bumped_above(manifest.id.leader_epoch.saturating_sub(1));
     if displaces_log {
         after.recovering = true;
-        replica_states::record_unclean_election(state, &mut after);
+        replica_states::record_unclean_election(&mut after);
     }
     // The leader's log has the records that a bucket of an earlier state lacks, and must keep them.
     let tier = &Tier { end_offset: tier.start_offset, ..*tier };

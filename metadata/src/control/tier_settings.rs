@@ -6,7 +6,6 @@ use std::sync::Arc;
 use config::{Settings, TopicSettings};
 
 use super::{AlterConfigs, CommandResult, ConfigOperation, tier};
-use crate::features::{JANUS_VERSION, RELEASE_0_5};
 use crate::{
     ClusterImage, Config, ConfigResource, ControlError, REMOTE_STORAGE_ENABLE, Record,
     is_internal_topic,
@@ -45,7 +44,6 @@ pub(super) fn with_tiering(image: &ClusterImage, topic: &Arc<str>) -> Option<Rec
 
 /// Checks the settings of a topic as they change from `before`, with the defaults of `broker`.
 pub(super) fn check_topic(
-    image: &ClusterImage,
     broker: &Settings,
     topic: &str,
     before: &Values,
@@ -55,13 +53,7 @@ pub(super) fn check_topic(
         return Ok(());
     }
     let invalid = |reason: String| Err(ControlError::InvalidConfig(reason));
-    let (level, settings) = (image.janus_version(), TopicSettings::resolve(broker, after));
-    if !is_enabled(before) && level < RELEASE_0_5 {
-        return invalid(format!(
-            "Tiered storage requires {JANUS_VERSION} {RELEASE_0_5}, but the cluster is at level \
-             {level}; upgrade all servers, then run `janus features finalize`"
-        ));
-    }
+    let settings = TopicSettings::resolve(broker, after);
     if is_internal_topic(topic) {
         return invalid(format!(
             "Remote log storage is unsupported for the internal topic {topic}"

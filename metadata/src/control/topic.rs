@@ -7,7 +7,6 @@ use super::{CommandResult, CreateTopic, TopicSelector, configs, placement, tier}
 use crate::assignment_size::{
     ASSIGNMENT_BYTES_MAX, Assignment, MOVING_ASSIGNMENT_BYTES_MAX, json_bytes,
 };
-use crate::features::RELEASE_0_4;
 use crate::{
     BrokerId, BrokerIds, Config, ConfigResource, ControlError, LogFacts, Partition, Record,
     ReplicaStates, Topic, TopicPartition,
@@ -203,13 +202,8 @@ fn new_partition(
 ) -> Partition {
     let active = |id: &BrokerId| state.image.is_active(*id);
     let isr: BrokerIds = replicas.iter().copied().filter(active).collect();
-    let states = match state.image.janus_version() >= RELEASE_0_4 {
-        true => {
-            let log = LogFacts { is_new: true, deleted_below: 0 };
-            ReplicaStates { log, is_explicit, ..ReplicaStates::default() }
-        }
-        false => ReplicaStates::default(),
-    };
+    let log = LogFacts { is_new: true, deleted_below: 0 };
+    let states = ReplicaStates { log, is_explicit, ..ReplicaStates::default() };
     Partition {
         id: TopicPartition { topic: topic.clone(), partition: number },
         leader: isr.first().copied(),

@@ -7,7 +7,6 @@ use metadata::control::{
     AlterConfigs, AlterPartition, ConfigOperation, CreateTopic, Election, RegisterBroker,
     SetReplicaState, TopicSelector,
 };
-use metadata::features::REPLICA_STATES;
 use metadata::{
     BrokerId, ClusterImage, Command, ConfigResource, Listener, Partition, ReplicaState, Uuid,
 };
@@ -90,7 +89,7 @@ impl CommandGenerator {
     }
 
     /// Builds the controller command for a random test step. Returns `None` if the step has no
-    /// partition, topic or leader to apply to yet, or needs a higher feature level.
+    /// partition, topic or leader to apply to yet.
     pub(crate) fn command(
         &mut self,
         image: &ClusterImage,
@@ -169,9 +168,6 @@ impl CommandGenerator {
                     isr: partition.replicas.iter().enumerate().filter_map(member).collect(),
                     recovering,
                 })
-            }
-            CommandTemplate::SetState { .. } if image.janus_version() < REPLICA_STATES => {
-                return None;
             }
             CommandTemplate::SetState { pick, replica, state } => {
                 let partition = pick_partition(image, pick)?;

@@ -25,9 +25,11 @@ pub struct ZooKeeperConfig {
     pub directory_id: Uuid,
     /// `janus.zookeeper.ignored.metadata`: kinds of unsupported Kafka metadata that are tolerated.
     pub ignored_metadata: Vec<String>,
-    /// Kinds of metadata, such as ACLs, that Janus imports when it first starts on Apache Kafka's
-    /// znodes. Importing them raises `janus.version` to 3.
+    /// Kinds of metadata, such as ACLs, that take effect when it first starts on Apache Kafka's
+    /// znodes. Without an authorizer, ACLs are not among them.
     pub adopted_metadata: Vec<&'static str>,
+    /// The `janus.version` at which Apache Kafka's znodes are taken over.
+    pub adoption_level: metadata::features::Level,
     /// Whether SCRAM credentials may be written.
     pub allow_credentials: bool,
     /// The first part of a controller epoch, which is (generation, term). It increases with every

@@ -9,11 +9,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::{BoxFuture, FutureExt};
 use metadata::codec::encode_records;
-use metadata::features::{DATA_SAFETY, FeatureLevels, JANUS_VERSION, SECURITY};
+use metadata::features::{DATA_SAFETY, JANUS_VERSION, SECURITY};
 use metadata::identity::{ConflictKind, StoreConflict, digest};
 use metadata::{
     BATCH_BYTES_MAX, BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId,
-    Leadership, MetadataStore, ModeRecord, Offset, Position, Record, Uuid, switch,
+    Leadership, MetadataStore, ModeRecord, Offset, Position, Record, Uuid, migration, switch,
 };
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -304,7 +304,7 @@ impl ZooKeeperStore {
             || !self.fence_writes_and_try_reuse_cache(term, cache).await?
         {
             self.reload_cache_and_delete_leftovers(term, cache).await?;
-            self.raise_version_if_adopting_kafka(term, cache).await?;
+            self.migrate_if_adopting_kafka(term, cache).await?;
         }
         cache.lapses = lapses;
         let tree = cache.tree.as_ref().expect("it has just been read or recalled");
@@ -359,10 +359,9 @@ impl ZooKeeperStore {
         Ok(())
     }
 
-    /// When Janus first takes over Apache Kafka's znodes, raises `janus.version` to the level that
-    /// supports transactions, ACLs, credentials and quotas. This happens before brokers receive any
-    /// metadata, so no broker ever runs without those features.
-    async fn raise_version_if_adopting_kafka(
+    /// When Janus first takes over Apache Kafka's znodes, migrates them to the `janus.version` of a
+    /// new cluster. Kafka's own features stay off, so that Kafka can return.
+    async fn migrate_if_adopting_kafka(
         &self,
         term: &LeaderTerm,
         cache: &mut Cache,
@@ -375,17 +374,14 @@ impl ZooKeeperStore {
         let tree = cache.tree.take();
         let inherited =
             self.while_leading(term, load::read_security_metadata(&term.client)).await?.records();
-        let has_topics = tree.as_ref().is_some_and(|it| !it.image.topics.is_empty());
-        cache.tree = tree;
-        if has_topics || !inherited.is_empty() {
-            let levels =
-                FeatureLevels { epoch: 1, levels: [(JANUS_VERSION.to_owned(), SECURITY)].into() };
-            // Drop the cache on failure, so that the next load retries this upgrade instead of
-            // returning Kafka's metadata at the old `janus.version`.
-            let written =
-                self.write(term, &[Record::FeatureLevels(levels)], &inherited, cache).await;
+        let image = &cache.tree.insert(tree.expect("it is unused")).image;
+        if image.cluster_id.is_some() || !image.topics.is_empty() || !inherited.is_empty() {
+            let level = self.config.adoption_level;
+            let records = migration::migrate(image, migration::levels_raised_to(image, level));
+            // Drop the cache on failure, so that the next load retries this migration.
+            let written = self.write(term, &records, &inherited, cache).await;
             written.inspect_err(|_| cache.tree = None)?;
-            tracing::info!("Adopted Kafka's metadata at {JANUS_VERSION} {SECURITY}");
+            tracing::info!("Adopted Kafka's metadata at {JANUS_VERSION} {level}");
         }
         Ok(())
     }

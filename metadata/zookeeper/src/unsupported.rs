@@ -26,7 +26,7 @@ const DELETIONS: UnsupportedKind = ("topic-deletions", "pending topic deletions"
 const REASSIGNMENTS: UnsupportedKind = ("reassignments", "a pending partition reassignment");
 const MIGRATION: UnsupportedKind = ("kraft-migration", "a migration to KRaft");
 pub(crate) const TIERED: UnsupportedKind = ("tiered-storage", "topics with tiered storage");
-/// The kinds of Kafka metadata that `janus.version` 3 supports.
+/// The kinds of Kafka metadata that an adoption or a migration takes over.
 pub(crate) const ACCESS: [UnsupportedKind; 3] = [ACLS, CREDENTIALS, QUOTAS];
 
 /// Where to look for each kind of unsupported Kafka metadata: the root znode, and the depth of an
@@ -57,20 +57,29 @@ pub(crate) async fn reject_kafka_or_unsupported_metadata(
         config.may_adopt_kafka_metadata() && children(client, CONTROLLERS).await?.is_empty();
     let mut advice = "";
     for (kind @ (name, description), path) in find(client).await? {
+        let finding = format!("{description} ({})", path.escape_debug());
+        let is_ignored = config.ignored_metadata.iter().any(|ignored| ignored == name);
         if adopts && config.adopted_metadata.contains(&name) {
-            continue;
+            if !is_ignored {
+                continue;
+            }
+            let reason = format!(
+                "it contains {finding}, which would take effect although \
+                 janus.zookeeper.ignored.metadata lists them. Remove them with Kafka's tools, or \
+                 remove {name} from that list"
+            );
+            return Err(config.unsupported(reason).into());
         }
         if ACCESS.contains(&kind) {
             advice = match adopts {
                 true => ". To enforce the ACLs instead, set authorizer.class.name on all servers",
                 false => {
-                    ". Ignored ACLs, credentials and quotas take effect when the cluster on this ensemble is \
-                          finalized at janus.version 3, and are deleted by a switch to it at that level"
+                    ". Ignored ACLs, credentials and quotas take effect when the cluster on this \
+                     ensemble is migrated, and are deleted by a switch to it"
                 }
             };
         }
-        let finding = format!("{description} ({})", path.escape_debug());
-        if config.ignored_metadata.iter().any(|ignored| ignored == name) {
+        if is_ignored {
             tracing::warn!(
                 "Ignoring {finding} in ZooKeeper, as janus.zookeeper.ignored.metadata permits"
             );

@@ -28,6 +28,18 @@ pub struct Tls {
 }
 
 impl DescribeQuorumReply {
+    /// The finalized `janus.version`, if the active controller of a formed cluster responded to a
+    /// request without `seeks_active`. Level 1 is not stored, and its release sends no build.
+    pub fn finalized_level(&self) -> Option<i16> {
+        let Some(features) = &self.features else {
+            return (self.build.is_none() && self.active_id == self.answered_by).then_some(1);
+        };
+        match features.finalized.iter().find(|it| it.name == "janus.version") {
+            Some(it) => it.level.try_into().ok(),
+            None => features.servers.iter().any(|it| !it.controller).then_some(1),
+        }
+    }
+
     /// Returns an error message with advice if any server has rejected the metadata store, for
     /// example because the server's data belongs to another cluster.
     pub fn store_rejection_message(&self) -> Option<String> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use metadata::control::{AlterPartition, RegisterBroker};
-use metadata::features::{LATEST, REPLICA_STATES};
+use metadata::features::LATEST;
 use metadata::log_report::{LogReport, LogState, OpenLogState, ReplicaLog};
 use metadata::recovery::RecoveryCommand;
 use metadata::{
@@ -32,9 +32,8 @@ pub(crate) fn id(broker: u8) -> i32 {
 
 impl Controller {
     pub(crate) fn new(rule: Rule) -> Self {
-        let level = if rule.records_epochs() { LATEST } else { REPLICA_STATES };
         let mut image = ClusterImage::from_records(&[
-            Record::FeatureLevels(FeatureLevels::at(level)),
+            Record::FeatureLevels(FeatureLevels::at(LATEST)),
             first_partition().into(),
             Record::Topic(Topic { name: "t".into(), id: TOPIC_ID, partitions: 1 }),
         ]);

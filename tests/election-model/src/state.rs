@@ -9,7 +9,7 @@ pub(crate) const BROKERS: usize = 4;
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Rule {
     Current,
-    /// Without in-sync records, as below `janus.version` 5.
+    /// Without in-sync records, as in the logs that a migration finds.
     Conservative,
     /// Every replica is ranked by the epoch of its last record, as in release 0.3.0.
     LastRecordOfAnyReplica,

@@ -7,16 +7,11 @@
 //! stored offset. So `read_committed` consumers must see each number exactly three times.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpStream;
 
-use kafka::ErrorCode;
-use kafka::messages::{FindCoordinatorRequest, InitProducerIdRequest};
 use tests::{
     BackgroundProcess, Cluster, JavaClient, Mode, Program, print_uncaptured, quick_or_soak,
     with_cluster, with_cluster_in,
 };
-
-use crate::support::wire::call;
 
 const PARTITIONS: usize = 6;
 const COPIES: usize = 3;
@@ -191,27 +186,8 @@ fn count_values(output: &str) -> BTreeMap<String, usize> {
 }
 
 #[test]
-fn transactions_need_the_feature_level_and_work_on_one_broker() {
-    with_cluster(&["--brokers 1 --controllers 1 --feature janus.version=2"], |cluster| {
-        // Check that FindCoordinator succeeds and InitProducerId fails. Some clients retry any
-        // FindCoordinator error, but all treat this InitProducerId error as fatal.
-        let broker = &mut TcpStream::connect(&cluster.bootstrap).unwrap();
-        let find =
-            FindCoordinatorRequest { key_type: 1, key: "payments".into(), ..Default::default() };
-        assert_eq!(call(broker, &find, 3).error_code, 0);
-        let init = InitProducerIdRequest {
-            transactional_id: Some("payments".into()),
-            transaction_timeout_ms: 1_000,
-            ..Default::default()
-        };
-        assert_eq!(
-            ErrorCode::from(call(broker, &init, 4).error_code),
-            ErrorCode::TransactionalIdAuthorizationFailed
-        );
-        assert!(!cluster.kcat("-L").run_successfully().contains("__transaction_state"));
-
-        cluster.wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
-        cluster.janus_json("features finalize");
+fn transactions_work_on_one_broker() {
+    with_cluster(&["--brokers 1 --controllers 1"], |cluster| {
         cluster.janus_json("topics create orders");
         cluster
             .kcat("-P -t orders -m 60 -X transactional.id=payments")

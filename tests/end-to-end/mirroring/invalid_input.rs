@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use serde_json::json;
 use tests::{Cluster, Mode, eventually, with_cluster_in};
 
-use super::sites::{Mirror, SMALL, produce, read, sorted, with_sites, with_small_sites};
+use super::sites::{Mirror, SMALL, produce, read, sorted, with_small_sites};
 
 fn assert_nothing_is_created(target: &Cluster) {
     assert_eq!(target.janus_json("mirror status"), json!({ "mirrors": [] }));
@@ -70,16 +70,6 @@ fn wrong_arguments_are_named_and_an_existing_topic_is_kept() {
         let back = mirror.reversed("loop").command("run", "--topics orders --existing");
         let error = back.run().expect_failure(1);
         assert!(error.contains("is still a mirror of this cluster"), "{error}");
-    });
-}
-
-#[test]
-fn a_target_below_level_5_is_rejected() {
-    with_sites(&SMALL, &[SMALL[0], SMALL[1], "--feature janus.version=4"], |mirror| {
-        mirror.source.janus_json("topics create orders");
-        let error = mirror.command("run", "--topics orders").run().expect_failure(1);
-        assert!(error.contains("janus features finalize"), "{error}");
-        assert_nothing_is_created(mirror.target);
     });
 }
 

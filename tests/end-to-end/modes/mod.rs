@@ -6,4 +6,4 @@ pub(crate) mod store_identity;
 mod switch_targets;
 mod switches;
 mod voters;
-mod znodes;
+pub(crate) mod znodes;

@@ -13,8 +13,6 @@ use crate::modes::znodes::zk_cli;
 const BROKERS: &[&str] = &["broker 1", "broker 2", "broker 3"];
 const CONTROLLERS: &[&str] = &["controller 101", "controller 102", "controller 103"];
 const REJECTED: &str = "metadata store rejected";
-/// Settings for a cluster at the latest feature level, and for one at the first.
-const LEVELS: [&[&str]; 2] = [&[], &["--feature janus.version=1"]];
 
 fn run_on_each(cluster: &Cluster, command: &str, servers: &[&str]) {
     for server in servers {
@@ -111,8 +109,8 @@ fn an_empty_store_is_rejected_and_recovered_from_restarted_brokers() {
 
 #[test]
 #[ignore = "make soak"]
-fn soak_an_empty_store_is_rejected_in_every_mode_and_level() {
-    LEVELS.iter().for_each(|level| with_cluster(level, check_recovery_from_lost_store));
+fn soak_an_empty_store_is_rejected_in_every_mode() {
+    with_cluster(&[], check_recovery_from_lost_store);
 }
 
 /// Runs `test` while the controllers use a wrong chroot in `zookeeper.connect`, then stops them and
@@ -164,12 +162,6 @@ fn correcting_a_mistyped_chroot_brings_everything_back() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS], check_mistyped_chroot_is_rejected);
 }
 
-#[test]
-#[ignore = "make soak"]
-fn soak_correcting_a_mistyped_chroot_works_at_the_first_level() {
-    with_cluster_in(Mode::ZooKeeper, LEVELS[1], check_mistyped_chroot_is_rejected);
-}
-
 fn replace_with_copy(from: &Path, to: &Path) {
     fs::remove_dir_all(to).ok();
     Program::new("cp").argument("-a").argument(from).argument(to).run_successfully();
@@ -197,7 +189,7 @@ fn soak_a_restored_backup_serves_only_after_a_recovery() {
         assert_intact(cluster, "orders");
         assert_intact(cluster, "newer");
     };
-    LEVELS.iter().for_each(|level| with_cluster(level, restore));
+    with_cluster(&[], restore);
 }
 
 #[test]
@@ -227,5 +219,5 @@ fn soak_a_store_with_edited_znodes_is_rejected() {
         cluster.janus_json("mode recover --yes");
         assert_intact(cluster, "orders");
     };
-    LEVELS.iter().for_each(|level| with_cluster_in(Mode::ZooKeeper, level, edit));
+    with_cluster_in(Mode::ZooKeeper, &[], edit);
 }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use serde_json::json;
 use tests::manual::{examples, missing_lines};
-use tests::{Cluster, Mode, Program, SHORT_TIMEOUTS, eventually, with_cluster, with_cluster_in};
+use tests::{Cluster, Mode, Program, SHORT_TIMEOUTS, with_cluster, with_cluster_in};
 
 const RECOVERY: &str = "docs/operations/recovery.md";
 const STRAYS: &str = "docs/operations/strays.md";
@@ -354,27 +354,6 @@ fn lost_disk_runbook_works() {
 }
 
 #[test]
-fn a_leader_without_its_log_is_described_as_offline_below_level_4() {
-    let settings = ["--brokers 1", "--controllers 1", "--feature janus.version=3"];
-    with_cluster_in(Mode::Raft, &settings, |cluster| {
-        cluster.allow_logged_error("orders-0");
-        cluster.janus_json("topics create orders --partitions 1");
-        produce(cluster, "orders", 0, 0..10);
-        cluster.janus_json("stop broker 1");
-        fs::remove_dir_all(cluster.log_dir(1).join("orders-0")).unwrap();
-        cluster.janus_json("start --no-wait broker 1");
-        cluster.wait_for_status("the broker leads without a log", |status| {
-            let broker = &status["brokers"][0];
-            broker["leaders"] == 1 && broker["offline_replicas"] == json!(["orders-0"])
-        });
-        assert_eq!(
-            cluster.janus_json("topics describe orders")[0]["partitions"][0]["state"],
-            "offline"
-        );
-    });
-}
-
-#[test]
 fn lost_controller_disk_and_restart_runbooks_work() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         create_orders(cluster, &[]);
@@ -389,39 +368,14 @@ fn lost_controller_disk_and_restart_runbooks_work() {
 }
 
 #[test]
-fn halted_follower_and_stray_runbooks_work() {
-    let settings = [
-        "--feature janus.version=4",
-        "min.insync.replicas=1",
-        "janus.unclean.recovery.timeout.ms=0",
-        // With a checkpoint, broker 1 would notice that its log is older, and repair it.
-        "replica.high.watermark.checkpoint.interval.ms=3600000",
-        "log.flush.offset.checkpoint.interval.ms=3600000",
-    ];
-    with_cluster_in(Mode::Raft, &settings, |cluster| {
-        cluster.allow_logged_error("stopped replicating");
+fn stray_runbook_works() {
+    with_cluster_in(Mode::Raft, &[], |cluster| {
         let log = |broker, name| cluster.log_dir(broker).join(name);
         let copy = |from: PathBuf, to: PathBuf| {
             Program::new("cp").split_args("-a").argument(from).argument(to).run_successfully();
         };
         create_orders(cluster, &[]);
-        produce(cluster, "orders", 0, 0..10);
-        copy(log(1, "orders-0"), cluster.scratch_dir().join("backup"));
-        // Send the last record separately, so that the followers learn that the earlier ones are
-        // committed.
-        produce(cluster, "orders", 0, 10..109);
-        produce(cluster, "orders", 0, 109..110);
-        run_on_each(cluster, "kill", &["broker 2", "broker 3"]);
-        eventually("broker 1 is alone in the ISR", || {
-            let described = cluster.janus_json("topics describe orders");
-            (described[0]["partitions"][0]["isr"] == json!([1])).then_some(())
-        });
-        cluster.janus_json("kill broker 1");
-        fs::remove_dir_all(log(1, "orders-0")).unwrap();
-        copy(cluster.scratch_dir().join("backup"), log(1, "orders-0"));
-        cluster.janus_json("start all");
-        run_runbook(cluster, STRAYS, "A follower has halted");
-        produce_and_verify(cluster, "orders", 0, 110);
+        produce(cluster, "orders", 0, 0..120);
 
         // Give every broker a log of a topic that is not in the metadata.
         cluster.janus_json("down");

@@ -271,8 +271,6 @@ fn tools_work_with_few_permissions_and_catch_common_mistakes() {
         cluster
             .janus("config set broker 1 listener.name.replication.max.connections=99")
             .run_successfully();
-        let pinned = cluster.janus("up --detach --secure --feature janus.version=1").run();
-        assert!(pinned.expect_failure(2).contains("--secure needs janus.version 3"));
         cluster.janus("quotas set --user alice producer_byte_rate=1").run_successfully();
         cluster.janus("quotas remove --user alice producer_byte_rate").run_successfully();
         cluster.janus("users remove alice --yes").run_successfully();

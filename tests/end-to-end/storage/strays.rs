@@ -89,17 +89,8 @@ fn deletion_frees_the_disk_of_a_broker_that_was_down() {
 }
 
 #[test]
-#[ignore = "make soak"]
-fn soak_deletion_frees_the_disk_of_a_broker_that_was_down_at_the_first_level() {
-    with_cluster(&["--feature janus.version=1"], |cluster| {
-        check_deletion_while_broker_is_down(cluster, || ())
-    });
-}
-
-#[test]
 fn strays_of_an_earlier_version_return_or_can_be_restored() {
     with_cluster(&SETTINGS, |cluster| {
-        cluster.allow_logged_error("stopped replicating");
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, "orders", 0..100);
         cluster.janus_json("down");
@@ -150,10 +141,9 @@ fn strays_of_an_earlier_version_return_or_can_be_restored() {
 }
 
 #[test]
-fn below_level_5_followers_halt_when_their_leader_lacks_committed_records() {
-    let level_4 = ["--feature janus.version=4", "janus.unclean.recovery.timeout.ms=0"];
-    with_cluster(&[SETTINGS, level_4].concat(), |cluster| {
-        cluster.allow_logged_error("stopped replicating");
+fn followers_keep_the_committed_records_that_their_leader_lacks() {
+    let trusting = ["janus.unclean.recovery.timeout.ms=0"];
+    with_cluster(&[&SETTINGS[..], &trusting].concat(), |cluster| {
         let topics = ["kept", "dropped"];
         let log = |topic| cluster.log_dir(1).join(format!("{topic}-0"));
         for topic in topics {
@@ -162,6 +152,7 @@ fn below_level_5_followers_halt_when_their_leader_lacks_committed_records() {
             copy(&log(topic), &cluster.scratch_dir().join(topic));
             produce(cluster, topic, 10..110);
         }
+        cluster.janus_json("config set topic dropped unclean.leader.election.enable=true");
         // Make broker 1 the last ISR member. It is then restarted with older logs.
         cluster.kill("broker 2");
         cluster.kill("broker 3");
@@ -177,17 +168,10 @@ fn below_level_5_followers_halt_when_their_leader_lacks_committed_records() {
             fs::remove_dir_all(log(topic)).unwrap();
             copy(&cluster.scratch_dir().join(topic), &log(topic));
         }
+        // A restored disk does not know how long its logs have been.
+        fs::write(cluster.log_dir(1).join("janus-high-watermarks"), "").unwrap();
+        cluster.janus_json("start broker 1");
         cluster.janus_json("start all");
-        let status = cluster.wait_for_status("both followers have halted", |status| {
-            assert_ne!(status["under_replicated"], 0, "the followers truncated their logs");
-            [1, 2].iter().all(|at| status["brokers"][at]["halted_replicas"][1].is_string())
-        });
-        assert_eq!(status["health"], "failing");
-        assert!(metrics(cluster, 2).contains("\njanus_halted_replicas 2\n"));
-
-        assert!(cluster.janus("strays restore kept").run().expect_failure(1).contains("--replace"));
-        cluster.janus_json("strays restore kept --replace --yes");
-        cluster.janus_json("strays resume dropped --yes");
         cluster.wait_until_in_sync();
         assert_serves(cluster, "kept", 0..110);
         assert_serves(cluster, "dropped", 0..10);

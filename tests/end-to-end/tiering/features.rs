@@ -186,7 +186,6 @@ fn wait_until_equal(source: &Cluster, target: &Cluster) {
 #[ignore = "make soak"]
 fn soak_a_tiered_mirror_follows_a_tiered_source_through_a_failover_and_a_failback() {
     with_cluster(&settings(&["--tiered"]), |old| {
-        old.allow_logged_error("stopped replicating");
         old.create_topic("orders", 1, &TIERED);
         write(old, "orders", 1, 8);
         wait_until_tiered(old, "orders");

@@ -5,7 +5,7 @@ mod level_6;
 use std::collections::BTreeMap;
 use std::fs;
 
-use metadata::features::LATEST;
+use metadata::features::{FLOOR, LATEST};
 use serde_json::{Value, json};
 use tests::{Cluster, Program, binaries, eventually, http, with_fixture_cluster};
 
@@ -16,6 +16,35 @@ fn read(cluster: &Cluster, topic: &str, partition: i32) -> String {
 
 fn numbered_lines(from: usize, to: usize) -> String {
     (from..=to).map(|number| format!("{number}\n")).collect()
+}
+
+/// Checks that a cluster at `level` serves nothing, and migrates it.
+fn migrate(cluster: &Cluster, level: i16) {
+    let status =
+        cluster.wait_for_status("it can be migrated", |it| it["features"]["can_finalize"] == true);
+    assert_eq!(status["features"]["finalized"]["janus.version"], level);
+    assert_eq!(
+        (&status["health"], &status["brokers"][0]["state"]),
+        (&json!("failing"), &json!("starting"))
+    );
+    assert!(
+        status["store_problem"].as_str().unwrap().contains("janus features finalize"),
+        "{status}"
+    );
+    assert!(
+        !cluster
+            .kcat("-P -t orders -p 0 -X message.timeout.ms=300")
+            .input("0\n")
+            .run()
+            .status
+            .success()
+    );
+    for (server, log) in cluster.logs() {
+        assert!(!log.contains("recovered: "), "{server} has opened its logs");
+    }
+    assert_eq!(cluster.janus_json("features finalize")["result"], "finalized");
+    cluster.wait_until_in_sync();
+    assert_level(cluster, LATEST);
 }
 
 /// Checks what `tests/fixtures/create` wrote, and appends a record.
@@ -42,7 +71,10 @@ fn assert_data_intact_and_append(cluster: &Cluster) {
 
 #[test]
 fn a_cluster_of_the_first_version_starts_intact() {
-    with_fixture_cluster("5d2892b", assert_data_intact_and_append);
+    with_fixture_cluster("5d2892b", |cluster| {
+        migrate(cluster, 1);
+        assert_data_intact_and_append(cluster);
+    });
 }
 
 /// Checks the users, ACLs, quotas and transactions that `tests/fixtures/create` wrote.
@@ -66,17 +98,12 @@ fn assert_export_is_readable(cluster: &Cluster) {
 }
 
 #[test]
-fn a_switched_cluster_of_release_0_2_0_starts_intact_and_is_finalized() {
+fn a_switched_cluster_of_release_0_2_0_starts_intact() {
     with_fixture_cluster("777b8f5", |cluster| {
+        migrate(cluster, 3);
         assert_data_intact_and_append(cluster);
-        assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 3);
         assert_security_and_transactions(cluster);
         assert_export_is_readable(cluster);
-
-        cluster.wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
-        assert_eq!(cluster.janus_json("features finalize")["result"], "finalized");
-        assert_eq!(cluster.janus_json("features")["finalized"]["janus.version"], LATEST);
-        assert_eq!(read(cluster, "orders", 0), numbered_lines(1, 501));
     });
 }
 
@@ -108,6 +135,7 @@ fn assert_compacted_topics(cluster: &Cluster) {
 #[test]
 fn compacted_logs_with_gaps_between_segments_load_intact() {
     with_fixture_cluster("99edd2f", |cluster| {
+        migrate(cluster, 3);
         assert_data_intact_and_append(cluster);
         assert_security_and_transactions(cluster);
         assert_compacted_topics(cluster);
@@ -122,16 +150,29 @@ fn compacted_logs_with_gaps_between_segments_load_intact() {
 #[test]
 fn a_switched_cluster_at_level_4_starts_intact() {
     with_fixture_cluster("ff4e6b7d", |cluster| {
+        migrate(cluster, 4);
         assert_data_intact_and_append(cluster);
-        assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 4);
         assert_security_and_transactions(cluster);
         assert_compacted_topics(cluster);
         assert_export_is_readable(cluster);
+    });
+}
 
-        cluster.wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
+/// Releases up to 0.3.0 did not record which logs were in sync, and the fixture was killed.
+#[test]
+#[ignore = "make soak"]
+fn soak_a_killed_cluster_that_is_migrated_without_a_broker_waits_for_it() {
+    with_fixture_cluster("ff4e6b7d", |cluster| {
+        cluster.janus_json("stop broker 3");
         assert_eq!(cluster.janus_json("features finalize")["result"], "finalized");
-        assert_eq!(cluster.janus_json("features")["finalized"]["janus.version"], LATEST);
-        assert_eq!(read(cluster, "orders", 0), numbered_lines(1, 501));
+        cluster.wait_for_status("the partitions wait for broker 3", |status| {
+            status["brokers"][0]["state"] == "running"
+                && status["brokers"][1]["state"] == "running"
+                && status["offline_partitions"].as_array().unwrap().contains(&json!("orders-0"))
+        });
+        cluster.janus_json("start broker 3");
+        assert_data_intact_and_append(cluster);
+        assert_security_and_transactions(cluster);
     });
 }
 
@@ -193,24 +234,13 @@ fn assert_contents_intact(cluster: &Cluster) {
     assert_mirror_continues(cluster);
 }
 
-/// Checks everything that `tests/fixtures/create` wrote at level 5.
-fn assert_level_5_intact(cluster: &Cluster) {
-    assert_contents_intact(cluster);
-    assert_level(cluster, 5);
-}
-
 #[test]
 fn a_switched_cluster_at_level_5_starts_intact() {
     with_fixture_cluster("23cda0a8", |cluster| {
-        cluster.wait_until_in_sync();
+        migrate(cluster, 5);
         assert_eq!(mirrored_topic(cluster)["lag_records"], 0, "the last copier's report");
-        assert_level_5_intact(cluster);
+        assert_contents_intact(cluster);
         assert_export_is_readable(cluster);
-
-        cluster.wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
-        assert_eq!(cluster.janus_json("features finalize")["result"], "finalized");
-        assert_eq!(cluster.janus_json("features")["finalized"]["janus.version"], LATEST);
-        assert_eq!(read(cluster, "orders", 0), numbered_lines(1, 501));
     });
 }
 
@@ -248,7 +278,8 @@ fn a_backup_of_release_0_4_0_is_verified_and_restored() {
     with_fixture_cluster("23cda0a8", |cluster| {
         verify_and_restore_backup(cluster);
         resume_restored_mirror(cluster);
-        assert_level_5_intact(cluster);
+        assert_contents_intact(cluster);
+        assert_level(cluster, FLOOR);
     });
 }
 
@@ -256,13 +287,7 @@ fn a_backup_of_release_0_4_0_is_verified_and_restored() {
 #[test]
 fn a_hold_a_stray_and_a_truncated_file_of_release_0_3_0_keep_their_records() {
     with_fixture_cluster("displaced", |cluster| {
-        cluster.allow_logged_error("stopped replicating");
-        cluster.wait_for_status("the follower halts again", |status| {
-            status["brokers"][1]["halted_replicas"] == json!(["held-0"])
-                && status["features"]["can_finalize"] == true
-        });
-        cluster.janus_json("features finalize");
-        cluster.wait_until_in_sync();
+        migrate(cluster, 4);
         assert_eq!(read(cluster, "held", 0), numbered_lines(1, 20));
 
         cluster.janus_json("strays restore lost --as found");
@@ -275,6 +300,7 @@ fn a_hold_a_stray_and_a_truncated_file_of_release_0_3_0_keep_their_records() {
 #[test]
 fn a_switched_cluster_at_level_3_starts_intact() {
     with_fixture_cluster("level-3", |cluster| {
+        migrate(cluster, 3);
         assert_data_intact_and_append(cluster);
         assert_security_and_transactions(cluster);
     });
@@ -283,34 +309,45 @@ fn a_switched_cluster_at_level_3_starts_intact() {
 #[test]
 fn a_switched_cluster_at_level_2_starts_intact() {
     with_fixture_cluster("level-2", |cluster| {
+        migrate(cluster, 2);
         assert_data_intact_and_append(cluster);
-        assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 2);
     });
 }
 
 #[test]
-fn a_switched_cluster_at_level_1_starts_intact_and_is_finalized() {
+fn a_switched_cluster_at_level_1_starts_intact() {
     with_fixture_cluster("a5ebc50", |cluster| {
-        assert_data_intact_and_append(cluster);
         assert_export_is_readable(cluster);
-        let status = cluster
-            .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
-        assert_eq!(status["features"]["finalized"], json!({"janus.version": 1}));
-        assert!(cluster.janus("status").run().stderr.contains("janus features finalize"));
+        // Nothing changes the metadata before the migration, not even a restart.
+        let export = || {
+            cluster
+                .janus("metadata export")
+                .run_successfully()
+                .split_once('\n')
+                .unwrap()
+                .1
+                .to_owned()
+        };
+        let before = export();
+        let dry_run = || cluster.janus("features finalize --dry-run").run();
+        eventually("the brokers have reported", || dry_run().status.success().then_some(()));
+        cluster.janus_json("down");
+        assert!(cluster.janus("up --detach").run().expect_failure(1).contains("keep running"));
+        assert_eq!(export(), before);
 
-        // Check that a Metadata request does not auto-create `__transaction_state`, which would
-        // block finalizing the feature level.
-        cluster
-            .kcat("-L -t __transaction_state -X allow.auto.create.topics=true")
-            .run_successfully();
-        assert_eq!(cluster.janus_json("features finalize --dry-run")["result"], "ready");
-        cluster.janus_json("stop broker 2");
-        let error = cluster.janus("features finalize").run().expect_failure(1);
-        assert!(error.contains("broker 2 is unreachable"), "{error}");
-        cluster.janus_json("start broker 2");
-        cluster.wait_until_in_sync();
-        assert_eq!(cluster.janus_json("features finalize")["result"], "finalized");
+        // Without a local cluster, the tool finds the controllers through the waiting brokers.
+        let remote = || {
+            tests::janus(&format!("--bootstrap {} features finalize --dry-run", cluster.bootstrap))
+        };
+        eventually("a broker responds", || {
+            remote().run().stderr.contains("--secret-file").then_some(())
+        });
+        let secret = cluster.data_dir().join("secret");
+        let remote = || remote().argument("--secret-file").argument(&secret).run();
+        eventually("the dry run passes", || remote().status.success().then_some(()));
 
+        migrate(cluster, 1);
+        assert_data_intact_and_append(cluster);
         cluster.kill("controller active");
         cluster.wait_for_active_controller();
         assert_eq!(cluster.janus_json("features finalize")["result"], "unchanged");
@@ -320,36 +357,52 @@ fn a_switched_cluster_at_level_1_starts_intact_and_is_finalized() {
 
 #[test]
 fn a_pinned_cluster_reports_its_build_and_is_finalized_by_kafkas_tool() {
-    tests::with_cluster_in(tests::Mode::Raft, &["--feature janus.version=1"], |cluster| {
-        let status = cluster
-            .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
-        let build = status["features"]["servers"][0]["build"].as_str().unwrap();
-        for program in ["janus", "janus-broker", "janus-controller"] {
-            let version =
-                Program::new(binaries().join(program)).split_args("--version").run_successfully();
+    tests::with_cluster_in(
+        tests::Mode::Raft,
+        &[&format!("--feature janus.version={FLOOR}")],
+        |cluster| {
+            let status = cluster.wait_for_status("it can be finalized", |it| {
+                it["features"]["can_finalize"] == true
+            });
+            let build = status["features"]["servers"][0]["build"].as_str().unwrap();
+            for program in ["janus", "janus-broker", "janus-controller"] {
+                let version = Program::new(binaries().join(program))
+                    .split_args("--version")
+                    .run_successfully();
+                assert!(
+                    version
+                        .ends_with(&format!("(build {build}, janus.version {FLOOR}-{LATEST})\n")),
+                    "{version}"
+                );
+            }
+            cluster
+                .kafka_tool("kafka-features", &format!("upgrade --feature janus.version={LATEST}"))
+                .run_successfully();
+            cluster.wait_for_metadata();
+            let described = cluster.kafka_tool("kafka-features", "describe").run_successfully();
+            let described = described.split_whitespace().collect::<Vec<_>>().join(" ");
             assert!(
-                version.ends_with(&format!("(build {build}, janus.version 1-{LATEST})\n")),
-                "{version}"
+                described.contains(&format!("FinalizedVersionLevel: {LATEST} Epoch: 2")),
+                "{described}"
             );
-        }
-        cluster
-            .kafka_tool("kafka-features", &format!("upgrade --feature janus.version={LATEST}"))
-            .run_successfully();
-        cluster.wait_for_metadata();
-        let described = cluster.kafka_tool("kafka-features", "describe").run_successfully();
-        let described = described.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(
-            described.contains(&format!("FinalizedVersionLevel: {LATEST} Epoch: 1")),
-            "{described}"
-        );
-        let active =
-            status["controllers"].as_array().unwrap().iter().find(|it| it["role"] == "active");
-        for server in [&status["brokers"][0], active.unwrap()] {
-            let (_, page) = http(server["metrics"].as_str().unwrap(), "GET", "/metrics", &[], "");
-            assert!(page.contains(&format!(",build=\"{build}\"}} 1")), "{page}");
-            let finalized =
-                format!("janus_feature_finalized_level{{feature=\"janus.version\"}} {LATEST}");
-            assert!(page.contains(&finalized), "{page}");
-        }
-    });
+            let active =
+                status["controllers"].as_array().unwrap().iter().find(|it| it["role"] == "active");
+            for server in [&status["brokers"][0], active.unwrap()] {
+                let (_, page) =
+                    http(server["metrics"].as_str().unwrap(), "GET", "/metrics", &[], "");
+                assert!(page.contains(&format!(",build=\"{build}\"}} 1")), "{page}");
+                let finalized =
+                    format!("janus_feature_finalized_level{{feature=\"janus.version\"}} {LATEST}");
+                assert!(page.contains(&finalized), "{page}");
+            }
+        },
+    );
+}
+
+#[test]
+fn a_level_below_the_floor_cannot_be_pinned() {
+    let data = tempfile::tempdir().unwrap();
+    let up = tests::janus(&format!("up --detach --feature janus.version={} --data", FLOOR - 1));
+    let error = up.argument(data.path()).run().expect_failure(2);
+    assert!(error.contains(&format!("the supported levels are {FLOOR} to {LATEST}")), "{error}");
 }

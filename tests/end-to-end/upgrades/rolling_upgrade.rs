@@ -2,6 +2,7 @@
 //!
 //! `JANUS_RELEASED_BIN_DIR` holds the programs of that release; `make soak` builds them.
 
+mod below_floor;
 mod lower_level;
 
 use std::path::{Path, PathBuf};
@@ -26,17 +27,13 @@ const CONTROLLERS: [&str; 3] = ["controller 101", "controller 102", "controller 
 /// one.
 const NEW: i32 = 101;
 const OLD: i32 = 102;
-/// The highest `janus.version` of the previous release.
-const RELEASED_LEVEL: i16 = 5;
 
 /// A setting for frequent metadata snapshots, so that each release reads those of the other.
 const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=2048";
-const SETTINGS: [&str; 3] = [
+const SETTINGS: [&str; 2] = [
     FREQUENT_SNAPSHOTS,
     // Use a long timeout: a spurious election would look like a failed leadership transfer.
     "controller.quorum.election.timeout.ms=3000",
-    // Start at a lower feature level, to have one to finalize while the releases are mixed.
-    "--feature janus.version=2",
 ];
 /// The number of commits between raft snapshots under this test's settings. The raft log also keeps
 /// this many entries before the latest snapshot.
@@ -65,9 +62,7 @@ fn soak_a_released_cluster_is_upgraded_rolled_back_and_finalized() {
             operator.upgrade_brokers_first();
             operator.roll_back();
             operator.upgrade_controllers_first();
-            if RELEASED_LEVEL < LATEST {
-                operator.finalize();
-            }
+            operator.finalize();
             operator.change_and_verify_metadata(&new);
         });
         assert_no_violations(&report);
@@ -88,7 +83,7 @@ impl Operator<'_> {
         self.restart_on_release(self.new, &BROKERS[..2]);
         self.restart_on_release(self.new, &CONTROLLERS[..1]);
         self.make_active_controller(NEW);
-        self.raise_to_released_level();
+        self.assert_finalize_blocked_by("controller 102");
         // Let a controller of each release start one mode switch, to cover both ZooKeeper and raft.
         for controller in [NEW, OLD] {
             self.exchange_leadership();
@@ -119,27 +114,6 @@ impl Operator<'_> {
         self.change_and_verify_metadata(self.new);
         self.restart_on_release(self.new, &BROKERS);
         self.change_and_verify_metadata(self.new);
-    }
-
-    /// Finalizes the previous release's feature level. `janus features finalize` would ask for the
-    /// latest, which the old servers may not support.
-    fn raise_to_released_level(&self) {
-        self.cluster
-            .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
-        if RELEASED_LEVEL < LATEST {
-            let error = self.cluster.janus("features finalize").run().expect_failure(1);
-            assert!(error.contains("broker 3") && error.contains("controller 102"), "{error}");
-        }
-        self.load.start_phase("raise the level");
-        let upgrade = format!(
-            "upgrade --feature janus.version={RELEASED_LEVEL} --feature transaction.version=2 \
-             --feature group.version=1 --feature share.version=2"
-        );
-        self.cluster.kafka_tool("kafka-features", &upgrade).run_successfully();
-        assert_eq!(
-            self.cluster.janus_json("features")["finalized"]["janus.version"],
-            RELEASED_LEVEL
-        );
     }
 
     fn finalize(&self) {

@@ -225,7 +225,7 @@ def delete_strays(step: Execution) -> None:
 
 @operation("strays resume", topics_with_strays)
 def resume_followers(step: Execution) -> None:
-    """A halt ends by itself at these feature levels, so the command usually has nothing to do."""
+    """A halt ends by itself, so the command usually has nothing to do."""
     if step.command(f"strays resume {step['topic']} --yes"):
         step.promise("no follower is halted", lambda: not strays(step.site, "halted"))
 

@@ -24,16 +24,11 @@ use crate::system_calls;
 /// that the simulation detects such lines.
 const FOLLOWS_CONTROLLER: &str = "janus_broker::control::session";
 
-/// The log target under which a broker reports a follower that halted (stopped replicating) instead
-/// of truncating committed records.
-const HALTS: &str = "janus_broker::replica::halted";
-
 /// The log target under which a broker reports that it has taken a log directory offline.
 const DIRECTORIES: &str = "janus_broker::logs::health";
 
 static OFFLINE: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 static WRONG_METADATA: Mutex<Option<String>> = Mutex::new(None);
-static HALTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Sets up logging for this process. `JANUS_LOG` selects the printed lines, and does not affect
 /// [`first_metadata_error`].
@@ -45,7 +40,7 @@ pub fn init() {
         .with_filter(
             EnvFilter::try_from_env("JANUS_LOG").unwrap_or_else(|_| EnvFilter::new("off")),
         );
-    let errors = [FOLLOWS_CONTROLLER, HALTS, DIRECTORIES].map(|target| (target, Level::ERROR));
+    let errors = [FOLLOWS_CONTROLLER, DIRECTORIES].map(|target| (target, Level::ERROR));
     let heard = CaptureLayer.with_filter(Targets::from_iter(errors));
     tracing_subscriber::registry().with(printed).with(heard).init();
 }
@@ -77,12 +72,6 @@ pub fn first_metadata_error() -> Option<String> {
     locks::strict::lock(&WRONG_METADATA).clone()
 }
 
-/// The partitions, as `TOPIC-INDEX`, for which a broker has logged since the last call that a
-/// follower stopped replicating to keep committed records.
-pub fn take_halted_partitions() -> Vec<String> {
-    std::mem::take(&mut locks::strict::lock(&HALTED))
-}
-
 /// How many reports of an offline log directory preceded the last one about `directory`. `None` if
 /// there was none about it.
 pub fn last_offline_report(directory: &Path) -> Option<usize> {
@@ -96,10 +85,6 @@ impl<S: Subscriber> Layer<S> for CaptureLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let mut said = MessageVisitor(String::new());
         event.record(&mut said);
-        if event.metadata().target() == HALTS {
-            let partition = said.0.split_once(": stopped replicating").map(|it| it.0.to_owned());
-            return locks::strict::lock(&HALTED).extend(partition);
-        }
         if event.metadata().target() == DIRECTORIES {
             let before = said.0.split_once(" is offline;").map(|it| it.0);
             let directory = before.and_then(|it| it.rsplit_once("log directory "));

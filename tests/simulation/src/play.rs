@@ -136,7 +136,7 @@ impl ScenarioRun {
         if self.has_violation() {
             return;
         }
-        self.evidence.borrow_mut().resume_durability_checks(&self.cluster.metadata.image());
+        self.evidence.borrow_mut().resume_durability_checks();
         self.evidence.borrow_mut().damaged.extend(self.faults.corrupt_brokers());
         self.read_all_partitions();
         if self.history.has_bucket() && !self.has_violation() {

@@ -220,6 +220,7 @@ async fn inspect_ensemble(
         directory_id: Uuid::nil(),
         ignored_metadata: ignored.split(',').map(|it| it.trim().to_owned()).collect(),
         adopted_metadata: Vec::new(),
+        adoption_level: metadata::features::LATEST,
         allow_credentials: false,
         generation: metadata::switch::FIRST_GENERATION,
         fast_failover: false,

@@ -247,8 +247,7 @@ fn restore_logs(
     let mut report = RestoredServer::default();
     for (log_dir, partitions) in placement {
         let path = log_dir.join(identity::checkpoint::FILE);
-        let written = history.as_ref().map_or(Ok(()), |it| atomic_file::write_private(&path, it));
-        written.map_err(Error::io("write", &path))?;
+        atomic_file::write_private(&path, &history).map_err(Error::io("write", &path))?;
         let mut logs = BTreeMap::new();
         for id in partitions {
             progress(report.replicas, total);

@@ -11,7 +11,6 @@ use config::directory::ClusterId;
 use jiff::{SignedDuration, Timestamp};
 use kafka::PartitionId;
 use metadata::backup::{MetadataCut, RestoredEnd};
-use metadata::features::RELEASE_0_5;
 use metadata::healing::FORMER_REPLICATION_FACTOR;
 use metadata::recovery::first_recovered_epoch;
 use metadata::switch::FIRST_GENERATION;
@@ -64,6 +63,11 @@ pub(crate) struct Copy<'a> {
 type Outlined = (Run, Option<Outline>);
 
 impl BackupSet {
+    /// The backed-up metadata, which may be of an earlier release.
+    pub fn metadata(&self) -> &ClusterImage {
+        &self.image
+    }
+
     /// Takes the runs at `location` that started before `before`. With `topic`, takes only those
     /// that saw the last topic of that name.
     pub fn open(
@@ -332,11 +336,8 @@ fn rank_copies(
 }
 
 /// Records in each topic's configs the most replicas that one of its `shrunk` partitions had, so that
-/// the controller can report the loss. An earlier release would not know that key.
+/// the controller can report the loss.
 fn former_factor_records(image: &ClusterImage, mut shrunk: Vec<(Arc<str>, usize)>) -> Vec<Record> {
-    if image.janus_version() < RELEASE_0_5 {
-        return Vec::new();
-    }
     shrunk.sort_unstable();
     let records = BTreeMap::from_iter(shrunk).into_iter().map(|(topic, factor)| {
         let resource = ConfigResource::Topic(topic);

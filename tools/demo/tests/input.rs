@@ -164,9 +164,13 @@ fn files_without_purchases_are_rejected() {
 }
 
 #[test]
-fn older_encodings_and_byte_order_marks_are_read() {
+fn a_byte_order_mark_is_skipped_and_another_encoding_is_rejected() {
     let mut bytes = b"\xef\xbb\xbfcustomer,time,product,amount\na,2024-05-01,caf".to_vec();
-    bytes.extend_from_slice(b"\xe9,2\n");
+    let latin_1 = temp_file_with(&[&bytes[..], b"\xe9,2\n"].concat());
+    let error = input::validate_and_detect_formats(latin_1.path(), FormatHints::default());
+    let error = error.map(drop).unwrap_err().to_string();
+    assert!(error.contains("line 2, column 17 is not valid UTF-8"), "{error}");
+    bytes.extend_from_slice("é,2\n".as_bytes());
     let file = temp_file_with(&bytes);
     let events: Vec<ShopEvent> =
         input::validate_and_detect_formats(file.path(), FormatHints::default())
@@ -229,7 +233,7 @@ fn a_sale_is_read_however_the_file_is_laid_out() {
 fn product_names_keep_non_ascii_characters_and_quotes() {
     let head = "customer,date,product,amount\n1,2024-03-01,";
     for (bytes, name) in [
-        (&b"Children\x92s mug \x80"[..], "Children’s mug €"),
+        ("Children’s mug €".as_bytes(), "Children’s mug €"),
         ("cafe\u{301}\u{a0}mug".as_bytes(), "café mug"),
         (b"5\" nail", "5\" nail"),
         (b"\"a\r\n\r\nb\"", "a\n\nb"),

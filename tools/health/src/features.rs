@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use grpc::DescribeQuorumReply;
 use kafka::messages::ApiVersionsResponse;
-use metadata::features::{Build, FIXED, INITIAL, JANUS_VERSION, Level, Levels, level_of};
+use metadata::features::{Build, FIXED, FLOOR, INITIAL, JANUS_VERSION, Level, Levels, level_of};
 use serde::Serialize;
 
 use crate::server_id::{Role, ServerId};
@@ -40,16 +40,10 @@ impl ServerBuild {
         let (build, max_level) = build.map(|it| (it.id, it.max_level)).unzip();
         Self { role, id, build, max_level }
     }
-
-    /// Reads a controller's build from its own DescribeQuorum response, if it responded.
-    pub fn of_controller(id: i32, reply: Option<DescribeQuorumReply>) -> Self {
-        Self::new(Role::Controller, id, reply.map(|it| it.build.unwrap_or_default()).as_ref())
-    }
 }
 
 impl Features {
-    /// Reads the features from the active controller's response. `None` for a standby, or for a
-    /// release without feature levels.
+    /// Reads the features from the active controller's response. `None` for a standby.
     pub fn of(reply: &DescribeQuorumReply) -> Option<Self> {
         let features = reply.features.as_ref()?;
         let mut finalized = Levels::from([(JANUS_VERSION.to_owned(), INITIAL)]);
@@ -71,8 +65,7 @@ impl Features {
         let mut server = ServerBuild::new(Role::Broker, id, None);
         if let Some(response) = response {
             let own = response.supported_features.iter().find(|it| &*it.name == JANUS_VERSION);
-            let has_no_features = response.finalized_features_epoch < 0;
-            server.max_level = own.map(|it| it.max_version).or(has_no_features.then_some(INITIAL));
+            server.max_level = own.map(|it| it.max_version);
             if response.finalized_features_epoch >= self.epoch {
                 self.epoch = response.finalized_features_epoch;
                 // For a Janus broker, omit the Kafka features whose levels are hard-coded, so that
@@ -82,8 +75,6 @@ impl Features {
                 let levels = response.finalized_features.iter().filter(|it| !is_fixed(&it.name));
                 self.finalized =
                     levels.map(|it| (it.name.to_string(), it.max_version_level)).collect();
-            } else if self.finalized.is_empty() {
-                self.finalized.insert(JANUS_VERSION.to_owned(), INITIAL);
             }
         }
         self.servers.push(server);
@@ -111,11 +102,16 @@ impl Features {
         format!("{noun} {}, {}", Vec::from_iter(builds).join(" and "), self.format_levels())
     }
 
+    /// Whether the cluster is below the lowest `janus.version` at which this release runs.
+    pub fn needs_migration(&self) -> bool {
+        self.finalized.get(JANUS_VERSION).is_some_and(|it| *it < FLOOR)
+    }
+
     /// Advises the operator on the next step of an upgrade, if there is one.
     pub fn upgrade_advice(&self) -> Option<&'static str> {
-        self.can_finalize.then_some(
+        (self.can_finalize && !self.needs_migration()).then_some(
             "all servers support a higher janus.version; run `janus features finalize` once you no \
-             longer need to roll back, because lower levels recover from fewer failures",
+             longer need to roll back",
         )
     }
 }

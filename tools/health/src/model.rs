@@ -23,7 +23,15 @@ pub(crate) fn compute_status(seen: &Observation) -> Status {
     let controllers = QuorumAssessment::of(seen);
     let (local, reply, view) =
         (seen.local.as_ref(), controllers.reply.as_ref(), seen.view.as_ref());
-    let brokers = broker_statuses(seen);
+    let mut brokers = broker_statuses(seen);
+    if reply.is_some_and(|it| it.store_conflict.as_ref().is_some_and(|it| it.needs_migration)) {
+        // The registrations are those of the previous release's processes.
+        let features = reply.and_then(Features::of).unwrap_or_default();
+        for broker in &mut brokers {
+            let runs = broker.pid.is_some() || features.has_build_of(ServerId::broker(broker.id));
+            broker.state = if runs { BrokerState::Starting } else { BrokerState::Down };
+        }
+    }
     let serving = brokers.iter().filter(|it| it.state == BrokerState::Running);
     let bootstrap: Vec<String> = match local {
         Some(_) => seen.local_servers(Role::Broker).map(|(_, it)| it.endpoint.clone()).collect(),

@@ -678,7 +678,7 @@ fn the_brokers_that_block_an_election_are_named_with_the_remedy() {
     let awaited = problems(ReplicaStates { last_known_elr: vec![2], ..Default::default() });
     let cause = "broker 2 may have committed records that the other replicas lack: orders-0";
     assert_eq!(awaited[1], format!("{cause}; start all brokers, {remedy}"));
-    assert!(problems(ReplicaStates::default()).iter().all(|it| !it.contains(remedy)));
+    assert_eq!(problems(ReplicaStates::default()), awaited, "any replica may have synced more");
 }
 
 #[test]

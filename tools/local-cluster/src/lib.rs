@@ -54,6 +54,7 @@ pub use bucket::BUCKET_SETTING;
 pub use paths::ServerPaths;
 pub use ports::{BASE_MAX, PortReservations};
 pub use process::{Process, ProcessState, cpu_ticks};
+pub use ready::AwaitsMigration;
 pub use restart::wait_until_in_sync;
 pub use start::{StartResult, UpOptions};
 pub use state::{ClusterState, Server};

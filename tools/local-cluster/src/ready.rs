@@ -41,6 +41,11 @@ pub(super) struct ServerExited {
     log: String,
 }
 
+/// The servers run, but serve nothing until the operator migrates the metadata.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}\nThe servers keep running; `janus down` stops them")]
+pub struct AwaitsMigration(String);
+
 impl LocalCluster {
     /// Waits until all brokers see each other as unfenced and a topic can be created. Fails if a
     /// server exits, or after a timeout.
@@ -122,6 +127,9 @@ impl LocalCluster {
                 let quorum = self.describe_quorum().await?;
                 let conflict = quorum.view.as_ref().and_then(|it| it.store_conflict.as_ref());
                 match conflict.filter(|it| it.halted) {
+                    Some(conflict) if was_halted && conflict.needs_migration => {
+                        return Err(AwaitsMigration(conflict.message.clone()).into());
+                    }
                     Some(conflict) if was_halted => bail!(
                         "{}\nA recovery needs running servers: `janus start --no-wait all` starts them",
                         conflict.message

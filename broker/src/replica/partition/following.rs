@@ -154,7 +154,7 @@ impl Partition {
         if let Some(halt) = state.guard.halt_on_diverging_epoch(&log, leader_epoch, to, end_offset)
         {
             // A comparison of the logs would elect a leader that has committed other records.
-            let is_decided = state.is_level_5 && leader_start.high_watermark > to;
+            let is_decided = leader_start.high_watermark > to;
             state.halt = Some(FollowerHalt { resumes: halt.resumes || is_decided, ..halt });
             return Err(ReplicaError::Halted);
         }
@@ -323,7 +323,7 @@ impl Partition {
     pub fn has_lost_comparison(&self) -> bool {
         let state = self.lock_keeping_idle();
         let is_in_later_epoch = |it: FollowerHalt| it.leader_epoch == state.replica.leader_epoch();
-        state.is_level_5 && state.guard.was_compared && state.halt.is_some_and(is_in_later_epoch)
+        state.guard.was_compared && state.halt.is_some_and(is_in_later_epoch)
     }
 
     pub fn describe_halt(&self) -> Option<HaltedFollower> {

@@ -1,8 +1,8 @@
 //! Keeps a replica's [`InSyncRecord`] current, by which an election ranks its log.
 //!
-//! From `janus.version` 5 on, a follower counts for the high watermark and may join the ISR only
-//! once it has the leader's epoch. Usually it has a record of that epoch. If the leader has none,
-//! it *confirms* that the follower has its whole log, and both record the epoch instead.
+//! A follower counts for the high watermark and may join the ISR only once it has the leader's
+//! epoch. Usually it has a record of that epoch. If the leader has none, it *confirms* that the
+//! follower has its whole log, and both record the epoch instead.
 
 use mutants::Mutant;
 use partition_log::{Acknowledged, HighWatermarkSlot, InSyncEpoch, InSyncRecord, Log};
@@ -46,7 +46,6 @@ impl State {
         }
         let kept = last.max(recorded).filter(|it| Some(*it) > log.epoch_of(end_offset - 1));
         let epoch = kept.map(|leader_epoch| InSyncEpoch { leader_epoch, end_offset });
-        let epoch = epoch.filter(|_| self.is_level_5);
         self.store_in_sync_record(disks, InSyncRecord { epoch, ..record });
     }
 

@@ -183,8 +183,7 @@ impl Partition {
             fetched.removal_bound = state
                 .compacted_offset()
                 .map(|own| own.min(leader.min_follower_compacted_offset(Some(id))));
-            let lacks_epoch = state.is_level_5
-                && fetch.last_fetched_epoch < leader.leader_epoch
+            let lacks_epoch = fetch.last_fetched_epoch < leader.leader_epoch
                 && !mutants::active(Mutant::ForgetInSyncEpoch);
             let is_needed = high_watermark < limit || !leader.is_in_isr(id);
             fetched.confirmed_epoch =

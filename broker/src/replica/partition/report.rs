@@ -1,6 +1,5 @@
 //! Reports a replica's log end offset and epochs, by which the controller elects a leader.
 
-use metadata::features::{Level, RELEASE_0_4};
 use metadata::log_report::{LogEnd, LogState, OpenLogState};
 use partition_log::Acknowledged;
 
@@ -16,7 +15,7 @@ impl Partition {
     }
 
     /// The log's offsets and epochs, from which the controller elects a leader. `None` once the log is closed or deleted.
-    pub fn log_state(&self, janus_version: Level) -> Option<LogState> {
+    pub fn log_state(&self) -> Option<LogState> {
         let mut state = self.lock_keeping_idle();
         state.log.as_mut()?.verify_leader_epochs().ok()?;
         let log = state.log.as_ref()?;
@@ -44,8 +43,7 @@ impl Partition {
             end: later.unwrap_or(up_to(end)),
             epoch_start_offset: later
                 .map_or(epoch_before(end).map_or(end, |it| it.start_offset), |it| it.offset),
-            has_lost_nothing: janus_version >= RELEASE_0_4
-                && record.acknowledged != Acknowledged::Unknown,
+            has_lost_nothing: record.acknowledged != Acknowledged::Unknown,
             committed: up_to(state.replica.high_watermark().min(end)),
             corrupt: log.first_corrupt_offset().is_some(),
             retention: None,

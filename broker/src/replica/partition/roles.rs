@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use metadata::BrokerId;
-use metadata::features::{Level, RELEASE_0_4};
 use mutants::Mutant;
 use partition_log::{LogError, RemovalReason};
 use replica_state::RoleChange;
@@ -16,16 +15,12 @@ impl Partition {
         self: &Arc<Self>,
         partition: &metadata::Partition,
         me: BrokerId,
-        janus_version: Level,
         now_ms: i64,
     ) -> RoleChange {
         let mut state = self.lock_and_clear_idle();
         self.note_partition_states(&mut state, partition);
-        if partition.leader_epoch > state.replica.leader_epoch() {
-            state.is_level_5 = janus_version >= RELEASE_0_4;
-            if partition.leader == Some(me) {
-                self.prepare_to_lead(&mut state, partition);
-            }
+        if partition.leader_epoch > state.replica.leader_epoch() && partition.leader == Some(me) {
+            self.prepare_to_lead(&mut state, partition);
         }
         // Limit acknowledgements before the role changes, and lift a limit only afterwards. A
         // leader must neither commit with a smaller ISR too early, nor after it was replaced.
@@ -76,7 +71,7 @@ impl Partition {
         }
         let has_restarted = self.continue_tier(state, partition.leader_epoch);
         let commits_older_records = state.replica.high_watermark() < state.log_end_offset();
-        if state.is_level_5 && (commits_older_records || has_restarted || partition.recovering) {
+        if commits_older_records || has_restarted || partition.recovering {
             state.record_in_sync_epoch(&self.disks, partition.leader_epoch);
         }
     }

@@ -49,8 +49,6 @@ pub(super) struct State {
     pub(super) isr: Option<IsrSize>,
     /// Whether the metadata has yet to record that the partition has a log.
     pub(super) is_new: bool,
-    /// Whether the current leader epoch began at `janus.version` 5 or later.
-    pub(super) is_level_5: bool,
     pub(super) mirroring: Mirroring,
     pub(super) tiering: Option<Box<Tiering>>,
     pub(super) trace: Option<Box<FirstCommitTrace>>,
@@ -88,7 +86,6 @@ impl State {
             must_flush_all: false,
             isr: None,
             is_new: false,
-            is_level_5: false,
             mirroring: Mirroring::Local,
             tiering: None,
             trace: None,

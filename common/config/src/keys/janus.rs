@@ -12,7 +12,7 @@ table! {
     /// Overrides the addresses used to connect to the servers in the ZooKeeper connection string.
     "janus.zookeeper.address.map": list = "", address_map, both;
     /// Kinds of Kafka metadata in ZooKeeper that a controller may ignore instead of rejecting the
-    /// ensemble. ACLs, SCRAM credentials and quotas are ignored only below janus.version 3.
+    /// ensemble. An adoption cannot ignore SCRAM credentials, quotas, or the ACLs of a cluster with an authorizer.
     "janus.zookeeper.ignored.metadata": list = "",
         one_of(&[
             "acls", "scram-credentials", "quotas", "delegation-tokens", "topic-deletions",

@@ -7,6 +7,7 @@ use grpc::{DescribeQuorumReply, DescribeQuorumRequest};
 use metadata::identity::{
     SeenMetadata, StoreConflict, StoreState, check_store_has_seen_changes, digest, frame,
 };
+use metadata::migration::MigrationRequired;
 use metadata::{Broker, Record, TermStart, codec};
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -104,6 +105,7 @@ impl StoreConsistencyGuard {
         self.set_conflict(Some(grpc::StoreConflict {
             message: conflict.to_string(),
             halted: true,
+            needs_migration: false,
         }));
     }
 
@@ -148,13 +150,20 @@ impl StoreConsistencyGuard {
             }
             return;
         };
+        if current.image.needs_migration() && !is_standby {
+            let message = MigrationRequired(current.image.janus_version()).to_string();
+            reply.store_conflict =
+                Some(grpc::StoreConflict { message, halted: true, needs_migration: true });
+        }
         let conflict = |report: &SeenMetadataReport| {
             self.check_seen_metadata(&report.mark, &current, state.start).err()
         };
         let reports = &state.evidence.reports;
         let Some(sent) = &request.report else {
-            reply.store_conflict =
-                state.edited.then(|| grpc::StoreConflict { message: EDITED.into(), halted: false });
+            if state.edited {
+                let message = EDITED.into();
+                reply.store_conflict = Some(grpc::StoreConflict { message, ..Default::default() });
+            }
             let rejecting = reports.iter().filter(|(_, report)| conflict(report).is_some());
             reply.store_rejected_by =
                 rejecting.map(|(id, report)| report.sender_name(*id)).collect();
@@ -162,13 +171,13 @@ impl StoreConsistencyGuard {
         };
         if let Some(conflict) = reports.get(&sent.node_id).and_then(conflict) {
             self.disputed.notify_one();
-            reply.active_id = -1;
+            (reply.active_id, reply.store_conflict) = (-1, None);
             // Report the conflict to the sender only if its metadata comes from a different
             // metadata store. Any other conflict may just mean that this controller has lost its
             // leadership, so `ActiveControllerDriver` checks that first.
             if conflict.kind.is_unrelated() {
                 let message = conflict.to_string();
-                reply.store_conflict = Some(grpc::StoreConflict { message, halted: false });
+                reply.store_conflict = Some(grpc::StoreConflict { message, ..Default::default() });
             }
         } else if is_standby {
             let brokers =

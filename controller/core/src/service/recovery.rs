@@ -13,7 +13,8 @@ use metadata::log_report::LogReports;
 use metadata::recovery::{RecoveryCommand, effective_metadata_position, recovered_records};
 use metadata::switch::StoreHint;
 use metadata::{
-    BrokerId, ClusterImage, Command, ModeRecord, Partition, Record, Uuid, codec, log_election,
+    BrokerId, ClusterImage, Command, Lineage, ModeRecord, Partition, Record, Uuid, codec,
+    log_election,
 };
 use metadata_copy::{ImageCopy, Origin};
 use mutants::Mutant;
@@ -265,12 +266,12 @@ impl ControllerService {
         }
         warn!("Recovering the metadata from a copy, in generation {generation}");
         let now = util::clock::unix_time();
-        Ok(bootstrap_single_voter_quorum(
-            &self.multiplexer,
-            recovered_records(&image, generation, now),
-            generation,
-        )
-        .await?)
+        let mut records = recovered_records(&image, generation, now);
+        if image.lineage.is_none() {
+            // Coordinators keep the state of a missing topic only if they know of the recovery.
+            records.push(Record::Lineage(Lineage::without_terms(Uuid::new_v4(), generation)));
+        }
+        Ok(bootstrap_single_voter_quorum(&self.multiplexer, records, generation).await?)
     }
 }
 

@@ -2,8 +2,9 @@
 
 use controller_core::identity::CheckpointFile;
 use metadata::adopted::{AdoptedMetadata, FILE, LogEnd};
+use metadata::features::LATEST;
 use metadata::identity::frame;
-use metadata::{ClusterImage, MetadataStore, Record, Topic, Uuid};
+use metadata::{ClusterImage, FeatureLevels, MetadataStore, Record, Topic, Uuid};
 use tokio::time::timeout;
 
 use crate::support::{CLUSTER, TestCluster, WAIT_TIMEOUT};
@@ -16,7 +17,10 @@ async fn the_newest_copy_is_imported_whichever_controller_is_elected() {
         [(101, 2, 40, "behind"), (102, 2, 50, "newest"), (103, 1, 60, "diverged")]
     {
         let topic = Topic { name: name.into(), id: Uuid::new_v4(), partitions: 0 };
-        let image = ClusterImage::from_records(&[Record::Topic(topic)]);
+        let image = ClusterImage::from_records(&[
+            Record::FeatureLevels(FeatureLevels::at(LATEST)),
+            Record::Topic(topic),
+        ]);
         let adopted = AdoptedMetadata::new(CLUSTER.into(), LogEnd { epoch, offset }, &image);
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join(FILE), frame::encode(&adopted)).unwrap();

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use crate::support::{CLUSTER, create_topic_command, listener, registration};
 use controller_core::batch::CommandRequest;
-use controller_core::driver::{
-    ActiveControllerDriver, ClusterIdMismatch, LeaderBalanceOptions, Options,
-};
+use controller_core::driver::{ActiveControllerDriver, LeaderBalanceOptions, Options};
 use controller_core::heartbeat::BrokerHeartbeatManager;
 use controller_core::identity::StoreConsistencyGuard;
 use controller_core::liveness::Heartbeat;
@@ -31,7 +29,7 @@ struct RunningDriver {
     requests: mpsc::Sender<CommandRequest>,
     heartbeats: Arc<BrokerHeartbeatManager>,
     publication: Arc<MetadataPublisher>,
-    task: JoinHandle<Result<(), ClusterIdMismatch>>,
+    task: JoinHandle<anyhow::Result<()>>,
 }
 
 fn options(id: ControllerId) -> Options {

@@ -2,27 +2,32 @@
 
 use grpc::SubmitRequest;
 use metadata::control::UpdateFeatures;
-use metadata::features::{INITIAL, LATEST};
+use metadata::features::{FLOOR, LATEST};
 use metadata::{Command, CommandResult, ControlError, Uuid, codec};
 
 use crate::support::{CLUSTER, TestBroker, TestCluster};
 
-/// Submits commands without the sender's version, as releases before feature levels do.
-async fn submit_without_build(
+/// Submits commands as a server of the previous release.
+async fn submit_as_previous_release(
     broker: &mut TestBroker,
     commands: Vec<Vec<u8>>,
 ) -> Vec<CommandResult> {
     let commands = commands.into_iter().map(Into::into).collect();
-    let request = SubmitRequest { cluster_id: CLUSTER.into(), commands, ..Default::default() };
+    let build = Some(grpc::Build { id: String::new(), max_level: FLOOR.into() });
+    let request =
+        SubmitRequest { cluster_id: CLUSTER.into(), commands, build, ..Default::default() };
     let reply = broker.client.submit(request).await.unwrap().into_inner();
-    assert!(reply.outcomes.iter().all(|bytes| bytes[0] == 1), "the sender reads only format 1");
+    assert!(
+        reply.outcomes.iter().all(|bytes| i16::from(bytes[0]) <= FLOOR),
+        "too new for the sender"
+    );
     reply.outcomes.iter().map(|bytes| codec::decode_outcome(bytes).unwrap()).collect()
 }
 
 async fn register_as_old_release(broker: &mut TestBroker) -> CommandResult {
     broker.incarnation = Uuid::new_v4();
     let command = codec::encode_command(&Command::RegisterBroker(broker.registration()));
-    submit_without_build(broker, vec![command]).await.remove(0)
+    submit_as_previous_release(broker, vec![command]).await.remove(0)
 }
 
 fn finalize_latest_command() -> Command {
@@ -33,14 +38,17 @@ fn finalize_latest_command() -> Command {
 async fn a_cluster_stays_at_the_level_of_its_oldest_server() {
     let mut ensemble = TestCluster::new();
     let active = ensemble.start_controller(101).await;
-    ensemble.max_level = INITIAL;
+    ensemble.max_level = FLOOR;
     let outdated = ensemble.start_controller(102).await;
     ensemble.elect(&active);
     let mut first = active.new_broker(1).await;
     first.register_and_unfence().await;
-    assert_eq!(first.image.feature_levels, None);
+    assert_eq!(first.image.janus_version(), FLOOR);
     let error = first.submit(finalize_latest_command()).await.unwrap_err().to_string();
-    assert!(error.contains("controller 102 only supports levels up to 1"), "{error}");
+    assert!(
+        error.contains(&format!("controller 102 only supports levels up to {FLOOR}")),
+        "{error}"
+    );
 
     drop(outdated);
     ensemble.max_level = LATEST;
@@ -60,7 +68,7 @@ async fn a_cluster_stays_at_the_level_of_its_oldest_server() {
     second.epoch += 1;
     second.open_metadata_stream().await;
     let error = first.submit(finalize_latest_command()).await.unwrap_err().to_string();
-    assert!(error.contains("broker 2 only supports levels up to 1"), "{error}");
+    assert!(error.contains(&format!("broker 2 only supports levels up to {FLOOR}")), "{error}");
 
     second.incarnation = Uuid::new_v4();
     second.try_register().await.unwrap();
@@ -81,7 +89,7 @@ async fn a_command_of_a_newer_release_fails_alone() {
     assert_eq!(broker.image.janus_version(), LATEST);
     let (known, newer) =
         (codec::encode_command(&Command::Reconcile), vec![codec::FORMAT_VERSION + 1, 99]);
-    let outcomes = submit_without_build(&mut broker, vec![newer.clone(), known, newer]).await;
+    let outcomes = submit_as_previous_release(&mut broker, vec![newer.clone(), known, newer]).await;
     let unsupported = |it: &CommandResult| matches!(it, Err(ControlError::UnsupportedVersion(_)));
     assert!(
         unsupported(&outcomes[0]) && outcomes[1].is_ok() && unsupported(&outcomes[2]),

@@ -25,7 +25,7 @@ async fn cluster_with_topic() -> (TestCluster, TestController, TestBroker) {
 
 /// Calls DescribeQuorum as a broker with this id and metadata summary, or as a tool if `from` is
 /// `None`.
-async fn describe_quorum(
+pub(crate) async fn describe_quorum(
     controller: &TestController,
     from: Option<(i32, &SeenMetadata)>,
 ) -> DescribeQuorumReply {
@@ -53,7 +53,7 @@ async fn wait_for_conflict(controller: &TestController) -> String {
     timeout(WAIT_TIMEOUT, reported).await.expect("the controller reports a conflict")
 }
 
-async fn current_seen_metadata(ensemble: &TestCluster) -> SeenMetadata {
+pub(crate) async fn current_seen_metadata(ensemble: &TestCluster) -> SeenMetadata {
     let (offset, image) = ensemble.store.load().await.unwrap();
     SeenMetadata::of(Position { epoch: ensemble.store.leadership().borrow().epoch, offset }, &image)
 }

@@ -6,6 +6,7 @@ mod driver;
 mod features;
 mod identity;
 mod liveness;
+mod migration;
 mod service;
 mod support;
 mod switch;

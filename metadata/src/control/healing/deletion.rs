@@ -11,7 +11,6 @@ use crate::{BrokerId, ClusterImage, Command, ConfigResource};
 type Values = BTreeMap<String, String>;
 
 /// The values of [`deletion::broker_keys`] that each broker was started with, and its broker epoch.
-/// A broker of release 0.4.0 or earlier does not report them.
 #[derive(Clone, Debug, Default)]
 pub struct StaticSettings(BTreeMap<BrokerId, (i64, Arc<Values>)>);
 

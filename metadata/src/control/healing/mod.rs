@@ -37,7 +37,6 @@ pub use self::moves::MovePlan;
 pub use self::options::{BALANCING, ENABLE, MAINTENANCE, Options, PAUSE};
 pub use self::status::{BrokerProgress, Obstacle, Status};
 pub use self::survey::{DiskUsage, UsageReports, UsageSurvey};
-use crate::features::RELEASE_0_4;
 use crate::{BrokerId, ClusterImage, Partition, TopicPartition};
 
 /// How long to wait before planning again if the metadata has not changed, because disks have.
@@ -117,7 +116,7 @@ impl Healer {
         // A partition keeps its explicit assignment when it is healed.
         let is_planned = |it: &Partition| {
             let target = self.healing_targets.get(&it.id);
-            !it.states.is_explicit && image.janus_version() >= RELEASE_0_4
+            !it.states.is_explicit
                 || target.is_some_and(|target| it.target_replicas().eq(target.iter().copied()))
         };
         moves::cancel_harmful(image, &seen.settings.rules(image), is_planned)
@@ -129,9 +128,8 @@ impl Healer {
             return Step { status, ..Step::default() };
         }
         let due = Vec::from_iter(lost.iter().filter(|it| it.is_due()));
-        let balances = options.is_balancing_enabled
-            && image.janus_version() >= RELEASE_0_4
-            && !lost.iter().any(LostReplica::is_being_replaced);
+        let balances =
+            options.is_balancing_enabled && !lost.iter().any(LostReplica::is_being_replaced);
         let moving = self.losses.partitions_moving();
         let round = Round { image: image.clone(), due: due.len(), moving, at: *now };
         let mut step = Step::default();

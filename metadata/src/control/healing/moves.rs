@@ -69,7 +69,9 @@ impl MovePlan {
             let of_topic: &mut BTreeSet<i32> = ended.entry(topic.clone()).or_default();
             of_topic.insert(partition.partition);
             commands.push(match target {
-                Some(replicas) => Command::planned_reassignment(image, partition, replicas, false),
+                Some(replicas) => {
+                    Command::PlanReassignment { partition, replicas, releases: false }
+                }
                 None => Command::ReassignPartition { partition, replicas: None },
             });
         }

@@ -49,6 +49,7 @@ pub(crate) fn config(connect: &str, id: i32) -> ZooKeeperConfig {
         directory_id: metadata::Uuid::nil(),
         ignored_metadata: Vec::new(),
         adopted_metadata: Vec::new(),
+        adoption_level: metadata::features::LATEST,
         allow_credentials: true,
         generation: 1,
         fast_failover: true,

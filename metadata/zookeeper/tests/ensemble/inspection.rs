@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use metadata::features::LATEST;
 use metadata::{
     CommitError, ControllerEpoch, FeatureLevels, MetadataStore, Record, UserCredential, Uuid,
 };
@@ -10,7 +11,7 @@ use security::{ScramCredential, ScramMechanism};
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions};
 
 use crate::controllers::{
-    Controller, config, eventually, group_config_record, unique_connect_string,
+    CLUSTER_ID, Controller, config, eventually, group_config_record, unique_connect_string,
 };
 use crate::server::{Proxy, Server};
 
@@ -97,7 +98,7 @@ const DENIAL: &str = r#"{"version":1,"acls":[{"principal":"User:a","permissionTy
 
 #[tokio::test(flavor = "multi_thread")]
 async fn inherited_acls_are_in_the_first_image_and_an_unreadable_one_stops_the_load() {
-    for (data, expected) in [(DENIAL, Some((3, 1))), (&DENIAL.replace("Read", "Peek"), None)] {
+    for (data, expected) in [(DENIAL, Some((LATEST, 1))), (&DENIAL.replace("Read", "Peek"), None)] {
         let (config, _) = chroot_with_znode("/kafka-acl/Topic/orders", data, &PERSISTENT).await;
         let controller =
             Controller::start(ZooKeeperConfig { adopted_metadata: vec!["acls"], ..config }).await;
@@ -114,14 +115,38 @@ async fn inherited_acls_are_in_the_first_image_and_an_unreadable_one_stops_the_l
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ignored_acls_take_effect_with_level_3() {
+async fn an_adoption_starts_at_the_latest_level_and_enables_no_feature_of_kafka() {
+    let cluster_id = format!(r#"{{"version":"1","id":"{CLUSTER_ID}"}}"#);
+    for (path, data) in [("/cluster/id", &*cluster_id), ("/kafka-acl/Topic/orders", DENIAL)] {
+        let (config, _) = chroot_with_znode(path, data, &PERSISTENT).await;
+        let (adopted_metadata, ignored_metadata) = (vec!["quotas"], vec!["acls".into()]);
+        let controller =
+            Controller::start(ZooKeeperConfig { adopted_metadata, ignored_metadata, ..config })
+                .await;
+        controller.wait_until_leader(ANY).await;
+        let levels = controller.load_with_retries().await.feature_levels.unwrap().levels.clone();
+        assert_eq!(levels, [("janus.version".to_owned(), LATEST)].into());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_adoption_stops_at_ignored_metadata_that_would_take_effect() {
+    let (config, client) = chroot_with_znode("/kafka-acl/Topic/orders", DENIAL, &PERSISTENT).await;
+    let (adopted_metadata, ignored_metadata) = (vec!["acls"], vec!["acls".into()]);
+    let config = ZooKeeperConfig { adopted_metadata, ignored_metadata, ..config };
+    let error = expect_rejection(&config, &client).await.to_string();
+    assert!(error.contains("would take effect") && error.contains("remove acls from"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ignored_acls_take_effect_with_the_migration() {
     let path = "/kafka-acl/Topic/orders";
     let (config, client) = chroot_with_znode(path, "corrupt", &PERSISTENT).await;
     let controller =
         Controller::start(ZooKeeperConfig { ignored_metadata: vec!["acls".into()], ..config })
             .await;
     let epoch = controller.wait_until_leader(ANY).await;
-    let finalize = [Record::FeatureLevels(FeatureLevels::at(3))];
+    let finalize = [Record::FeatureLevels(FeatureLevels::at(LATEST))];
     assert!(
         matches!(controller.store.commit(epoch, &finalize).await, Err(CommitError::Refused(it)) if it.contains(path))
     );
@@ -152,7 +177,7 @@ async fn security_metadata_written_while_a_controller_connects_is_accepted() {
     let credential = ScramCredential::from_salted_password(mechanism, &[1; 32], vec![2; 16], 4096);
     let admin =
         UserCredential { user: "admin".into(), mechanism, credential: Some(credential.into()) };
-    let records = [Record::FeatureLevels(FeatureLevels::at(3)), Record::UserCredential(admin)];
+    let records = [Record::FeatureLevels(FeatureLevels::at(LATEST)), Record::UserCredential(admin)];
     leader.store.commit(epoch, &records).await.unwrap();
     let client = leader.external_client().await;
     client.mkdir("/kafka-acl/Topic", &PERSISTENT).await.unwrap();

@@ -1,37 +1,24 @@
 //! Tests an upgrade from a release with a lower feature level. Servers of that release prevent
-//! finalizing a higher level, and are rejected once it is finalized. `JANUS_RELEASED_BIN_DIR` holds
-//! the programs of the previous release, and `JANUS_LEVEL_1_BIN_DIR` those of the last release
-//! without feature levels.
+//! finalizing a higher level, and are rejected once it is finalized.
 
 use std::path::PathBuf;
 
-use metadata::features::{INITIAL, LATEST, Level};
+use metadata::features::{FLOOR, LATEST};
 use tests::{Program, binaries, eventually, with_cluster_of_release};
 
-use super::{BROKERS, CONTROLLERS, FREQUENT_SNAPSHOTS, Operator, RELEASED_LEVEL, SNAPSHOT_COMMITS};
+use super::{BROKERS, CONTROLLERS, FREQUENT_SNAPSHOTS, Operator, SNAPSHOT_COMMITS};
 use crate::support::load::{assert_no_violations, under_load};
 
 #[test]
 #[ignore = "make soak"]
 fn soak_servers_of_the_previous_release_block_finalizing_and_are_then_locked_out() {
-    upgrade_and_lock_out("JANUS_RELEASED_BIN_DIR", RELEASED_LEVEL);
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_servers_of_level_1_block_finalizing_and_are_then_locked_out() {
-    upgrade_and_lock_out("JANUS_LEVEL_1_BIN_DIR", INITIAL);
-}
-
-/// `variable` names the directory of a release whose highest `janus.version` is `level`.
-fn upgrade_and_lock_out(variable: &str, level: Level) {
-    let old = std::env::var_os(variable).unwrap_or_else(|| panic!("{variable} is not set"));
+    let old = std::env::var_os("JANUS_RELEASED_BIN_DIR").expect("JANUS_RELEASED_BIN_DIR is set");
     let (old, new) = (PathBuf::from(old), binaries());
     with_cluster_of_release(&old, &[FREQUENT_SNAPSHOTS], |cluster| {
         let report = under_load(cluster, |load| {
             let operator = Operator { cluster, load, old: &old, new: &new };
-            operator.upgrade_while_blocked(level);
-            operator.roll_back_while_blocked(level);
+            operator.upgrade_while_blocked();
+            operator.roll_back_while_blocked();
             operator.upgrade_controllers_first();
             operator.finalize();
             operator.change_and_verify_metadata(&new);
@@ -46,28 +33,25 @@ fn upgrade_and_lock_out(variable: &str, level: Level) {
 }
 
 impl Operator<'_> {
-    fn upgrade_while_blocked(&self, level: Level) {
+    fn upgrade_while_blocked(&self) {
         self.restart_on_release(self.new, &BROKERS[..2]);
-        self.assert_finalize_blocked_by("broker 3", level);
+        self.assert_finalize_blocked_by("broker 3");
         self.restart_on_release(self.new, &CONTROLLERS[..1]);
         // Make a controller of the new release active, and then one of the old release. Let each
         // start one mode switch.
         for controller in [101, 102] {
             self.make_active_controller(controller);
             self.change_and_verify_metadata(self.new);
-            self.assert_finalize_blocked_by("controller 103", level);
+            self.assert_finalize_blocked_by("controller 103");
             self.switch_mode();
         }
         self.restart_on_release(self.new, &BROKERS[2..]);
         // Elect a controller of the old release. It rejects the request to finalize features that
-        // an upgraded broker forwards. At level 1 it cannot even decode it.
+        // an upgraded broker forwards.
         self.make_active_controller(102);
         let remote = format!("features finalize --bootstrap {}", self.cluster.bootstrap);
         let error = self.cluster.janus(&remote).run().expect_failure(1);
-        let expected = match level {
-            INITIAL => "upgrade the controllers".to_owned(),
-            _ => format!("the supported levels are 1 to {level}"),
-        };
+        let expected = format!("the supported levels are 1 to {FLOOR}");
         assert!(error.contains(&expected), "{error}");
         self.restart_on_release(self.new, &CONTROLLERS[1..]);
         self.cluster
@@ -77,9 +61,9 @@ impl Operator<'_> {
         self.commit_metadata_changes(SNAPSHOT_COMMITS);
     }
 
-    fn roll_back_while_blocked(&self, level: Level) {
+    fn roll_back_while_blocked(&self) {
         self.restart_on_release(self.old, &BROKERS[..1]);
-        self.assert_finalize_blocked_by("broker 1", level);
+        self.assert_finalize_blocked_by("broker 1");
         self.restart_on_release(self.old, &CONTROLLERS);
         self.restart_on_release(self.old, &BROKERS[1..]);
         self.change_and_verify_metadata(self.old);
@@ -106,7 +90,7 @@ impl Operator<'_> {
         self.wait_until_healthy();
     }
 
-    fn assert_finalize_blocked_by(&self, server: &str, level: Level) {
+    pub(super) fn assert_finalize_blocked_by(&self, server: &str) {
         eventually(&format!("the error names {server}"), || {
             self.cluster
                 .janus("features finalize")
@@ -115,6 +99,6 @@ impl Operator<'_> {
                 .contains(server)
                 .then_some(())
         });
-        assert_eq!(self.cluster.janus_json("features")["finalized"]["janus.version"], level);
+        assert_eq!(self.cluster.janus_json("features")["finalized"]["janus.version"], FLOOR);
     }
 }

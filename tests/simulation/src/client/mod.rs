@@ -4,7 +4,6 @@
 //! still fails long after the last fault is a liveness violation.
 
 mod administration;
-mod features;
 mod groups;
 mod membership;
 mod mirror;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use kafka::ErrorCode;
 use kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use metadata::features::JANUS_VERSION;
 use records::{BatchError, ControlRecord, RecordIter, batches};
 use tokio::time::{sleep, timeout};
 
@@ -56,11 +55,6 @@ impl FetchCursor {
 impl Client {
     pub(super) async fn poll(&mut self, consumer: &PollingConsumer) {
         let PollingConsumer { from, stay_ms, read_committed, rack } = consumer;
-        if *read_committed {
-            // Wait for any pending feature level upgrade, so that this consumer starts together
-            // with the transactional producers. `read_committed` itself works at any feature level.
-            self.enable_feature(JANUS_VERSION, 0).await;
-        }
         let until = now() + stay_ms * MILLISECOND;
         let (mut offsets, mut since) = (BTreeMap::new(), now());
         while now() < until && self.topic_id(&from.topic).is_some() {

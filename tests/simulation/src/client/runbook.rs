@@ -1,8 +1,7 @@
 //! The simulated operator: a client that repairs the cluster by following the runbooks in
 //! `docs/operations/recovery.md`.
 //!
-//! It knows what the commands print, and what happened to the hardware. Only in a history that
-//! starts below the newest feature level does it ask the checker which of two logs to keep.
+//! It knows what the commands print, and what happened to the hardware.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,18 +29,12 @@ use crate::judge::{health_problems, now};
 /// The pause before each round of checks and repairs.
 const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How many repair rounds the operator waits before replacing a metadata store that looks intact.
-const ROUNDS_BEFORE_REPLACING: u32 = 3;
 
 /// What faults have destroyed, which determines the recovery steps that the simulated operator
 /// runs. If nothing was lost, the cluster must recover without any operator command.
 #[derive(Clone, Default)]
 pub struct Runbook {
     pub metadata_lost: bool,
-    pub broker_disk_lost: bool,
-    pub directory_was_missing: bool,
-    /// Whether more of a partition's replicas have lost data than the durability guarantee covers.
-    pub records_lost: bool,
     /// Whether to run only `janus mode recover`, once and without verifying the result.
     pub recover_only: bool,
     /// The metadata export to pass to `janus mode recover --from`.
@@ -91,36 +84,12 @@ impl Client {
             }
             return;
         }
-        let may_be_undetected = runbook.metadata_lost && self.history.level == Some(1);
-        for round in 1.. {
+        loop {
             sleep(INTERVAL).await;
             match self.run_repair_round(&runbook, &cluster).await {
                 Ok(()) => return self.log_event("the cluster is healthy"),
                 Err(problem) => self.log_event(problem.to_string()),
             }
-            if may_be_undetected
-                && round >= ROUNDS_BEFORE_REPLACING
-                && self.metadata.awaits_recovery()
-                && let Err(problem) = self.force_metadata_recovery(&cluster).await
-            {
-                self.log_event(problem.to_string());
-            }
-        }
-    }
-
-    /// Forces a metadata recovery with `janus mode recover --use controller-ID`. At feature level
-    /// 1, the cluster may not notice that its metadata store was restored from a backup.
-    async fn force_metadata_recovery(
-        &self,
-        cluster: &recovery::ControllerConnector,
-    ) -> Result<(), StepError> {
-        let mut confirmation = RecoveryConfirmer::default();
-        match recovery::recover(cluster, &Options::default(), &mut confirmation).await {
-            Err(recovery::Error::NothingLost { active, .. }) => {
-                let copy = Some(format!("controller-{active}"));
-                self.recover_metadata(cluster, &Options { copy, ..Options::default() }).await
-            }
-            other => Ok(other.map(drop)?),
         }
     }
 
@@ -148,12 +117,8 @@ impl Client {
             self.restore_topics(&reports).await?;
         }
         let is_offline = reports.values().any(|it| !it.offline.is_empty());
-        let accepts_loss = match self.history.level {
-            // A disk that is still faulty may come back.
-            None => !self.evidence.borrow().has_active_fault,
-            Some(_) => self.decide_with_checker(runbook, &reports).await?,
-        };
-        if is_offline && accepts_loss {
+        // A disk that is still faulty may come back.
+        if is_offline && !self.evidence.borrow().has_active_fault {
             self.recover_metadata(
                 cluster,
                 &Options { accept_data_loss: true, ..Options::default() },
@@ -170,36 +135,6 @@ impl Client {
         Ok(self.check_cluster_health()?)
     }
 
-    /// Makes the choices that lower feature levels leave to the operator. Returns whether to accept
-    /// the loss of offline replicas.
-    async fn decide_with_checker(
-        &mut self,
-        runbook: &Runbook,
-        reports: &BTreeMap<i32, BrokerStorageReport>,
-    ) -> Result<bool, StepError> {
-        self.resume_followers_after_data_loss(reports).await?;
-        if runbook.broker_disk_lost {
-            self.elect_halted_followers(reports).await?;
-        }
-        let never_had_log =
-            runbook.directory_was_missing && self.are_offline_replicas_unused(reports);
-        Ok(runbook.metadata_lost
-            || runbook.broker_disk_lost
-            || runbook.records_lost
-            || never_had_log)
-    }
-
-    /// Whether all offline replicas belong to partitions without committed records. Even a new
-    /// replica can be offline, because its broker cannot tell whether a missing log directory holds
-    /// it.
-    fn are_offline_replicas_unused(&self, reports: &BTreeMap<i32, BrokerStorageReport>) -> bool {
-        let logs = &self.evidence.borrow().logs;
-        let mut offline = reports.values().flat_map(|it| &it.offline);
-        offline.all(|it| {
-            logs.get(&(it.topic_id, it.partition)).is_none_or(|it| it.committed.is_empty())
-        })
-    }
-
     /// Recovers the cluster metadata, as `janus mode recover` does.
     async fn recover_metadata(
         &self,
@@ -209,9 +144,9 @@ impl Client {
         let mut confirmer =
             RecoveryConfirmer { accepts_loss: options.accept_data_loss, given_up: Vec::new() };
         let outcome = recovery::recover(cluster, options, &mut confirmer).await;
-        if self.history.level.is_none() {
-            let (image, evidence) = (self.metadata.image(), &mut self.evidence.borrow_mut());
-            confirmer.given_up.iter().for_each(|it| evidence.check_accepted_loss(&image, it));
+        let image = self.metadata.image();
+        for partition in &confirmer.given_up {
+            self.evidence.borrow_mut().check_accepted_loss(&image, partition);
         }
         match outcome {
             Ok(report) => self.log_event(format!(
@@ -264,49 +199,6 @@ impl Client {
         )
         .await?;
         Err(format!("topic {} had to be restored from strays", stray.topic).into())
-    }
-
-    /// Runs `janus strays resume` for halted followers (those that stopped replicating instead of
-    /// truncating committed records), if their partition has lost more data than the durability
-    /// guarantee covers.
-    async fn resume_followers_after_data_loss(
-        &mut self,
-        reports: &BTreeMap<i32, BrokerStorageReport>,
-    ) -> Result<(), StepError> {
-        let mut has_resumed = false;
-        for (broker, report) in reports {
-            for &strays::HaltedFollower { topic_id, partition, last_epoch, .. } in &report.halted {
-                let log = (topic_id, partition);
-                if self.evidence.borrow().exposure.is_exempt(log)
-                    || self.evidence.borrow().exposure.predates_loss(log, last_epoch)
-                {
-                    self.wire
-                        .call(*broker, &StraysRequest::Resume { topic_id, partition }, 0)
-                        .await?;
-                    has_resumed = true;
-                }
-            }
-        }
-        if has_resumed { Err("halted followers had to be resumed".into()) } else { Ok(()) }
-    }
-
-    /// Restores each topic that has halted followers from those followers' logs. A follower halts
-    /// (stops replicating) instead of truncating committed records that its leader has lost.
-    async fn elect_halted_followers(
-        &mut self,
-        reports: &BTreeMap<i32, BrokerStorageReport>,
-    ) -> Result<(), StepError> {
-        let halted: BTreeSet<Uuid> =
-            reports.values().flat_map(|it| &it.halted).map(|it| it.topic_id).collect();
-        for topic_id in halted {
-            self.restore_topic_from_strays(
-                reports,
-                Some(topic_id),
-                RestoreOptions { replace: true, ..Default::default() },
-            )
-            .await?;
-        }
-        Ok(())
     }
 
     /// Restores a topic from the logs left on the brokers, as `janus strays restore` does.

@@ -12,7 +12,6 @@ use kafka::messages::{
     AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest,
     DeleteAclsRequest,
 };
-use metadata::features::{JANUS_VERSION, SECURITY};
 use tokio::time::sleep;
 
 use super::wire::{RequestError, check_error_code, first_entry};
@@ -27,11 +26,8 @@ const ALLOW: i8 = 3;
 const SCRAM_SHA_256: i8 = 1;
 
 impl Client {
-    /// Grants or revokes a user's ACL, SCRAM credential and quota. If the cluster's feature level
-    /// is too low for these, the client tries only once, and `cluster::levels` verifies that
-    /// nothing was stored.
+    /// Grants or revokes a user's ACL, SCRAM credential and quota.
     pub(super) async fn change_access(&mut self, user: &str, access: Access) {
-        self.enable_feature(JANUS_VERSION, SECURITY).await;
         let (since, action) = (now(), format!("change the access of {user} to {access:?}"));
         // Verify a revocation only if the preceding grant succeeded on its first attempt: a
         // timed-out grant request could still be applied after the revocation.
@@ -51,9 +47,7 @@ impl Client {
                 return self.log_event(format!("{action}: done"));
             };
             self.log_event(format!("cannot {action} yet: {failure}"));
-            if self.feature_level(JANUS_VERSION) < SECURITY
-                || self.report_if_retries_overdue(since, &action, user, &failure)
-            {
+            if self.report_if_retries_overdue(since, &action, user, &failure) {
                 return;
             }
             sleep(8 * PAUSE).await;

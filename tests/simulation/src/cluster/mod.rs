@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use ::metadata::features::{Build, LATEST};
+use ::metadata::features::{Build, FLOOR, LATEST};
 use config::{Role, ServerConfig};
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, select};
@@ -216,7 +216,11 @@ impl Cluster {
             wrong_chroot: false,
             missing_directory: None,
             directory_has_failed: false,
-            caps: janus_nodes.clone().filter_map(|node| Some((node, history.level?))).collect(),
+            caps: janus_nodes
+                .clone()
+                .filter(|_| history.has_previous_level)
+                .map(|node| (node, FLOOR))
+                .collect(),
             persistent,
             two_log_directories: history.has_two_directories(),
             world,

@@ -81,8 +81,7 @@ fn complete_replicas(
     evidence: &CheckerEvidence,
 ) -> impl Iterator<Item = BrokerId> {
     let log = image.topics.get(&partition.id.topic).map(|it| (it.id, partition.id.partition));
-    let log = log
-        .filter(|it| faults.storage.history.level.is_none() && !evidence.exposure.is_exempt(*it));
+    let log = log.filter(|it| !evidence.exposure.is_exempt(*it));
     let is_intact = move |id: &BrokerId| {
         log.is_some_and(|it| faults.storage.losses.has_lost_nothing(it, *id))
             && !faults.bad_disks.contains(id)

@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use metadata::features::REPLICA_STATES;
 use metadata::{ClusterImage, ConfigResource, Partition, Uuid};
 
 use crate::history::{ClientOperation, FLUSH_AT_MIN_ISR, FaultKind, History};
@@ -140,9 +139,7 @@ fn exceeds_failure_model(
     let min_isr = min_isr.unwrap_or(DEFAULT_MIN_ISR);
     // Whether the controller compares replica logs before an election. If not, it cannot tell a
     // crashed broker from one that has lost data.
-    let compares_logs = image.janus_version() >= REPLICA_STATES
-        && history.level.is_none()
-        && history.setting("janus.unclean.recovery.timeout.ms") != Some("0")
+    let compares_logs = history.setting("janus.unclean.recovery.timeout.ms") != Some("0")
         && !history.allows_unclean_election(topic);
     let had_time_to_sync = |broker| {
         let failed_at = events.iter().find(|it| it.broker == broker).map(|it| it.at);

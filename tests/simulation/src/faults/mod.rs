@@ -84,8 +84,6 @@ pub struct FaultInjector {
     bad_disks: BTreeSet<i32>,
     /// The latest fault and its start time. `None` if any fault has ended since.
     newest: Option<(FaultKind, Time)>,
-    /// The feature level of servers that are not upgraded.
-    old_level: Option<i16>,
     incident: ManualRecoveryState,
     storage: StorageFaults,
     /// When a fault other than a log directory fault was last active.
@@ -109,7 +107,6 @@ impl FaultInjector {
         Self {
             checkpoint_interval,
             coming: coming.into(),
-            old_level: history.level,
             incident: ManualRecoveryState::new(history, foreign),
             storage: StorageFaults::new(history.clone()),
             ..Self::default()
@@ -169,7 +166,7 @@ impl FaultInjector {
             .metadata
             .with_image(|image| self.is_cluster_healthy(image, cluster.layout.brokers, evidence));
         if is_whole {
-            cluster.metadata.with_image(|image| evidence.resume_durability_checks(image));
+            evidence.resume_durability_checks();
             (self.stopped, self.lossy, self.old_incarnations) = Default::default();
             // Count the cluster as recovered only after one fault-free second, so that a broker
             // that missed a topic's creation can catch up.
@@ -497,7 +494,7 @@ impl FaultInjector {
                 match what {
                     FaultKind::Upgrade(_) => drop(cluster.caps.remove(&node)),
                     FaultKind::Downgrade(_) => {
-                        cluster.caps.extend(self.old_level.map(|it| (node, it)))
+                        cluster.caps.insert(node, metadata::features::FLOOR);
                     }
                     _ => {}
                 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use metadata::{ClusterImage, Position, log_election};
+use metadata::{ClusterImage, Position};
 
 use super::losses::LossKind;
 use super::{FaultInjector, node_of, process_of};
@@ -72,12 +72,6 @@ impl ManualRecoveryState {
 
     /// Calls the simulated operator.
     pub(super) fn open(&mut self) {
-        self.stage = IncidentStage::Open;
-    }
-
-    /// Tells the simulated operator that a partition has lost more than the failure model allows.
-    pub(super) fn report_loss(&mut self) {
-        self.runbook.records_lost = true;
         self.stage = IncidentStage::Open;
     }
 
@@ -218,8 +212,7 @@ impl FaultInjector {
         if is_permanent && !overlaps && broker.is_some_and(has_only_replica) {
             return Err("a partition has no other replica");
         }
-        let is_trusted = self.incident.unclean_recovery_disabled
-            || cluster.metadata.with_image(ClusterImage::janus_version) < log_election::LEVEL;
+        let is_trusted = self.incident.unclean_recovery_disabled;
         if let OperatorFault::Replace { disks: AffectedDisks::Of(on), with: DiskContents::Backup } =
             fault
             && is_trusted
@@ -239,16 +232,11 @@ impl FaultInjector {
                 evidence.had_unverified_disk |= evidence.unverified_disk;
                 evidence.outdated_disk |=
                     matches!(fault, OperatorFault::Replace { with: DiskContents::Backup, .. });
-                runbook.directory_was_missing |= matches!(
-                    fault,
-                    OperatorFault::MissingDirectory { .. } | OperatorFault::FailedDirectory { .. }
-                );
                 if is_permanent {
                     self.storage.record_loss(cluster, broker as usize - 1, LossKind::Disk);
                 }
                 self.lossy = true;
                 self.bad_disks.insert(broker);
-                runbook.broker_disk_lost |= is_permanent || evidence.unverified_disk;
             }
             None => {
                 cluster.metadata.set_tampered(true);

@@ -4,8 +4,6 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use metadata::features::DATA_SAFETY;
-
 use super::corruption::CorruptionInjector;
 use super::file_damage::{FileDamageInjector, draw, files_by_kind};
 use super::losses::{LossKind, LossTracker};
@@ -14,7 +12,6 @@ use crate::cluster::{Cluster, id_of};
 use crate::history::{FaultKind, FileDamage, FileKind, History, Machine};
 use crate::judge::{CheckerEvidence, LogId, exempt_destroyed_records, now};
 use crate::kernel::{MILLISECOND, NodeId, PowerCutTrigger, SECOND, Time, used_bytes};
-use crate::logs;
 use crate::system_calls::try_with_kernel;
 
 /// How long a scheduled power cut waits for the broker activity that triggers it.
@@ -37,10 +34,6 @@ pub(super) struct StorageFaults {
     armed: Vec<(NodeId, Time)>,
     /// Whether a fault has destroyed data since the last call of `handle_excessive_losses`.
     has_destroyed: bool,
-    /// The partitions, as `TOPIC-INDEX`, that had an unclean election at feature level 1. That
-    /// level does not persist unclean elections, so a follower that returns after a controller
-    /// failover stops replicating until the operator acts.
-    unproven_elections: BTreeSet<String>,
     /// The brokers that have had I/O errors. They may run without one of their log directories.
     pub(super) failed_disks: BTreeSet<NodeId>,
 }
@@ -184,9 +177,7 @@ impl FaultInjector {
     /// Suspends the durability checks of partitions that have lost more data than the cluster must
     /// tolerate, and alerts the simulated operator.
     pub fn handle_excessive_losses(&mut self, cluster: &Cluster, evidence: &mut CheckerEvidence) {
-        let StorageFaults {
-            history, losses, corruption, has_destroyed, unproven_elections, ..
-        } = &mut self.storage;
+        let StorageFaults { history, losses, corruption, has_destroyed, .. } = &mut self.storage;
         let mut exposed = cluster.metadata.take_unclean_elections();
         if !history.overlap {
             return;
@@ -196,15 +187,6 @@ impl FaultInjector {
         exposed.retain(|log| name(log).is_some_and(|it| history.allows_unclean_election(it)));
         if !exposed.is_empty() {
             evidence.reached.add("unclean-election");
-        }
-        if image.janus_version() < DATA_SAFETY {
-            let names = exposed.iter().filter_map(|log| Some(format!("{}-{}", name(log)?, log.1)));
-            unproven_elections.extend(names);
-        }
-        if !self.incident.is_open()
-            && logs::take_halted_partitions().iter().any(|it| unproven_elections.contains(it))
-        {
-            self.incident.report_loss();
         }
         let has_destroyed = std::mem::take(has_destroyed);
         let unrepairable = has_destroyed.then(|| corruption.find_newly_unrepairable(cluster));
@@ -230,7 +212,7 @@ impl FaultInjector {
             if name(&log)
                 .is_some_and(|topic| evidence.suspend_durability_check(history, log, topic))
             {
-                self.incident.report_loss();
+                self.incident.open();
             }
         }
         if has_destroyed {

@@ -30,7 +30,7 @@ const OVERLAP_ONE_IN: u64 = 3;
 const SWITCHES_ONE_IN: u64 = 5;
 /// One in this many scenarios has a fault that needs a manual recovery, such as a wiped disk.
 const INCIDENTS_ONE_IN: u64 = 6;
-/// One in this many clusters starts at an older feature level.
+/// One in this many clusters starts at the previous feature level.
 const UPGRADES_ONE_IN: u64 = 4;
 /// One in this many generated clusters sets `flush.messages`, to fsync before acknowledging writes.
 const FLUSHING_ONE_IN: u64 = 5;
@@ -47,7 +47,7 @@ const SCRUBBING_ONE_IN: u64 = 4;
 /// In one in this many histories, a kill tears a write.
 const TEARS_ONE_IN: u64 = 2;
 
-/// One in this many scenarios of the other families has tiered topics, if its feature level allows.
+/// One in this many scenarios of the other families has tiered topics.
 const TIERED_ONE_IN: u64 = 8;
 
 /// Optional client behavior in a generated scenario, in addition to producing and consuming.
@@ -122,7 +122,7 @@ const FEATURES: [ClientFeature; 12] = [
 pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
     let mut history = generate_scenario(seed, family);
     let mut rng = ScenarioRng(Random::new(seed ^ 0x629a_292a_367c_d507));
-    if rng.one_in(TIERED_ONE_IN) && history.level.is_none() && !history.has_bucket() {
+    if rng.one_in(TIERED_ONE_IN) && !history.has_bucket() {
         tiers::tier_some_topics(&mut rng, &mut history);
     }
     history
@@ -161,12 +161,8 @@ fn generate_scenario(seed: u64, family: Option<FaultFamily>) -> History {
         history.overlap |= first.one_in(OVERLAP_ONE_IN);
     }
     let mut rng = ScenarioRng(Random::new(seed ^ 0xa54f_f53a_5f1d_36f1));
-    let needs_latest_level = history.share_groups().next().is_some()
-        || history.mirror.is_some()
-        || history.has_bucket()
-        || family == Some(FaultFamily::Streams) && is_storage;
-    if rng.one_in(UPGRADES_ONE_IN) && !is_recommended && !needs_latest_level {
-        upgrades::add_old_feature_level(&mut rng, &mut history);
+    if rng.one_in(UPGRADES_ONE_IN) && !is_recommended {
+        upgrades::add_previous_level(&mut rng, &mut history);
     }
     workloads::add_security(
         &mut ScenarioRng(Random::new(seed ^ 0x1f83_d9ab_fb41_bd6b)),

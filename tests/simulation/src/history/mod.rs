@@ -64,9 +64,8 @@ pub struct History {
     pub overlap: bool,
     /// Whether the fault `kill` leaves a part of a batch at the end of a broker's logs.
     pub tears_writes: bool,
-    /// The highest feature level that each server supports until it is upgraded. `None` means the
-    /// latest level.
-    pub level: Option<i16>,
+    /// Whether each server supports only the previous release's feature level until it is upgraded.
+    pub has_previous_level: bool,
     /// Additional broker settings.
     pub settings: Vec<Setting>,
     /// The topics that exist at time 0.
@@ -377,8 +376,8 @@ pub enum FaultKind {
     SwapAddresses(Machine, Machine),
     /// A graceful shutdown. The server restarts with support for the latest feature level.
     Upgrade(Machine),
-    /// Rolls a server back: after a graceful shutdown, it supports feature levels only up to
-    /// [`History::level`]. The cap is not applied if a higher level is already finalized.
+    /// Rolls a server back: after a graceful shutdown, it supports only the previous release's
+    /// feature level. The cap is not applied if the latest level is already finalized.
     Downgrade(Machine),
     Operator(OperatorFault),
 }

@@ -42,8 +42,8 @@ impl Display for History {
         if self.tears_writes {
             writeln!(f, "tears-writes")?;
         }
-        if let Some(level) = self.level {
-            writeln!(f, "level {level}")?;
+        if self.has_previous_level {
+            writeln!(f, "level previous")?;
         }
         self.settings.iter().try_for_each(|setting| writeln!(f, "{setting}"))?;
         for topic in &self.topics {
@@ -281,7 +281,10 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
         "two-directories" => history.two_directories = true,
         "overlap" => history.overlap = true,
         "tears-writes" => history.tears_writes = true,
-        "level" => history.level = Some(words.read()?),
+        "level" => {
+            words.expect("previous")?;
+            history.has_previous_level = true;
+        }
         "set" => history.settings.push(words.setting()?),
         "topic" => {
             let name = words.read()?;

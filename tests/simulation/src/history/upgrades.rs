@@ -1,13 +1,13 @@
-//! Generates scenarios that start at an older feature level, with rolling upgrades, rollbacks and
-//! attempts to finalize a newer level.
+//! Generates scenarios that start at the previous feature level, with rolling upgrades, rollbacks and
+//! attempts to finalize the latest.
 
 use super::generate::ScenarioRng;
 use super::situations::{add_client, add_fault, step, wait};
 use super::{ClientOperation, FaultKind, History, Machine, ProducerKind};
 
-/// Limits every server to an older feature level. Half of these clusters are never upgraded.
-pub(super) fn add_old_feature_level(rng: &mut ScenarioRng, history: &mut History) {
-    history.level = Some(*rng.one_of(&[1, 1, 3]));
+/// Limits every server to the previous feature level. Half of these clusters are never upgraded.
+pub(super) fn add_previous_level(rng: &mut ScenarioRng, history: &mut History) {
+    history.has_previous_level = true;
     if rng.one_in(2) {
         return;
     }

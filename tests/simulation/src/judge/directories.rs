@@ -27,9 +27,8 @@ pub fn check_directories(
     last_fault: Time,
     evidence: &mut CheckerEvidence,
 ) {
-    // Skip scenarios without overlapping faults or a second log directory. Also skip older feature
-    // levels, at which the controller does not track offline replicas.
-    if !history.overlap || !history.has_two_directories() || history.level.is_some() {
+    // Skip scenarios without overlapping faults or a second log directory.
+    if !history.overlap || !history.has_two_directories() {
         return;
     }
     let image = cluster.metadata.image();

@@ -16,8 +16,6 @@ pub struct DurabilityExemptions {
     current: BTreeMap<LogId, String>,
     /// How many times each partition's durability guarantee was suspended or restored.
     changes: BTreeMap<LogId, u32>,
-    /// The leader epoch in which each partition's durability guarantee was last restored.
-    restored_in: BTreeMap<LogId, i32>,
     /// Whether a partition that transactions depend on ever lost its durability guarantee.
     pub voids_transactions: bool,
     /// The topics that transactions use and whose durability guarantee was suspended.
@@ -38,13 +36,6 @@ impl DurabilityExemptions {
 
     pub fn was_any_exempt(&self) -> bool {
         !self.changes.is_empty()
-    }
-
-    /// Whether a log that ends in leader epoch `last_epoch` predates the partition's last data loss
-    /// beyond the durability guarantee. Such a log, for example from a backup, may still contain
-    /// the lost records.
-    pub fn predates_loss(&self, log: LogId, last_epoch: Option<i32>) -> bool {
-        last_epoch < self.restored_in.get(&log).copied()
     }
 
     /// A counter that changes whenever a consumer's position in this partition may have become
@@ -118,14 +109,10 @@ impl CheckerEvidence {
 
     /// Restores the durability guarantee for new records once the cluster has recovered, except in
     /// topics with an unrepairable batch.
-    pub fn resume_durability_checks(&mut self, image: &ClusterImage) {
-        let DurabilityExemptions { current, changes, restored_in, .. } = &mut self.exposure;
-        for (log, topic) in
-            current.extract_if(.., |_, topic| !self.beyond_the_model.contains(topic))
-        {
+    pub fn resume_durability_checks(&mut self) {
+        let DurabilityExemptions { current, changes, .. } = &mut self.exposure;
+        for (log, _) in current.extract_if(.., |_, topic| !self.beyond_the_model.contains(topic)) {
             *changes.entry(log).or_default() += 1;
-            restored_in
-                .extend(image.partition(&topic.into(), log.1).map(|it| (log, it.leader_epoch)));
         }
     }
 }

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use metadata::features::REPLICA_STATES;
 use metadata::{BrokerId, ClusterImage, Partition, TopicPartition};
 
 use super::replicas::replica_bytes;
@@ -179,9 +178,8 @@ impl HealingChecker {
             && !originals.all(|id| down.contains(id) || is_corrupt(id))
             && (down.len() <= 1 || down.len() * 100 <= brokers * ABSENT_PERCENT_MAX)
             && lacking.peek().is_some()
-            && lacking.all(|id| match is_limited(*id) && !down.contains(id) {
-                true => image.janus_version() >= REPLICA_STATES,
-                false => down.contains(id) || partition.adding_replicas.contains(id),
+            && lacking.all(|id| {
+                is_limited(*id) || down.contains(id) || partition.adding_replicas.contains(id)
             })
             && (1..=brokers as BrokerId).filter(is_usable).count() >= target.len()
     }

@@ -98,16 +98,10 @@ pub fn check_evidence(history: &History, evidence: &mut CheckerEvidence, image: 
     for ((topic, _), log) in &logs {
         let policy = CleanupPolicy::of(history, &log.partition.topic);
         let trimmed_to = evidence.deleted_before_offset(log);
-        // Skip the order check if offsets may restart: feature level 1 does not record deletions,
-        // so a metadata recovery may recreate a deleted topic with empty logs.
-        let may_restart =
-            history.level == Some(1) && evidence.metadata_lost && evidence.deleted.contains(topic);
-        if !may_restart {
-            check_history_anomalies(log, policy, trimmed_to, evidence);
-        }
+        check_history_anomalies(log, policy, trimmed_to, evidence);
         if image.topic_names.contains_key(topic) {
             check_committed_records_readable(log, policy, trimmed_to, evidence);
-            if history.level.is_none() && !evidence.metadata_lost {
+            if !evidence.metadata_lost {
                 check_deleted_records_stay_deleted(log, evidence);
             }
             if policy.compacts && !policy.expires && log.found_all {

@@ -77,10 +77,10 @@ pub fn check_replicas_match(
             false => *start,
         };
         // A leader with a restored disk, or from an unclean election, may still have records that
-        // DeleteRecords removed from its followers. Skip them unless the controller has stored the
-        // log start offset. It does so at the newest feature level.
+        // DeleteRecords removed from its followers. Skip them if the metadata, which stores the log
+        // start offset, was lost.
         if (evidence.outdated_disk || evidence.exposure.was_exempt((*topic, *index)))
-            && (history.level.is_some() || evidence.metadata_lost)
+            && evidence.metadata_lost
         {
             first = first.max(evidence.deleted_before_offset(log));
             if let Some(mirror) = image.mirror_of(&partition.id.topic) {

@@ -1,21 +1,18 @@
 //! `janus features`: shows feature levels and builds, and finalizes an upgrade.
 
 use admin_client::{ADMIN_TIMEOUT_MS, check_error_code};
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
-use health::{Features, ServerBuild, describe_quorum};
+use health::{Features, RejectedStore};
 use kafka::messages::update_features::FeatureUpdateKey;
 use kafka::messages::{ApiVersionsRequest, UpdateFeaturesRequest};
-use metadata::Command;
 use metadata::control::UpdateFeatures;
-use metadata::features::{
-    Build, INITIAL, JANUS_VERSION, LATEST, Level, Levels, RELEASE_0_4, TABLE, level_of,
-};
-use security::{AclBinding, AclFilter, Inactivity};
+use metadata::features::{Build, FLOOR, JANUS_VERSION, LATEST, Level, Levels, TABLE, level_of};
+use metadata::{Command, Mode, migration};
 use serde_json::json;
 use util::UsageError;
 
-use super::voters::{Controllers, submit};
+use super::voters::{ControllerFlags, Controllers, submit};
 use crate::arguments::GlobalOptions;
 use crate::output::{Format, Table, can_prompt, confirm};
 
@@ -25,11 +22,13 @@ use crate::output::{Format, Table, can_prompt, confirm};
 pub(crate) struct FeaturesCommand {
     #[command(subcommand)]
     action: Option<Action>,
+    #[command(flatten)]
+    controllers: ControllerFlags,
 }
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Raise all features to the levels of this release; servers cannot be rolled back afterwards
+    /// Raise all features to the levels of this release, and migrate older metadata; servers cannot be rolled back afterwards
     #[command(after_help = "Every broker and controller must be running and upgraded.\n\n\
         Example:\n  janus features finalize --dry-run")]
     Finalize {
@@ -45,7 +44,7 @@ enum Action {
 /// The `--feature` flag of the commands that create a cluster.
 #[derive(Debug, Args)]
 pub(crate) struct PinnedFeatures {
-    /// Start a new cluster at this feature level, such as janus.version=1; may be repeated [default: the highest
+    /// Start a new cluster at this feature level, such as janus.version=6; may be repeated [default: the highest
     /// levels that all controllers support]
     #[arg(long, value_name = "NAME=LEVEL", value_parser = parse_feature)]
     feature: Vec<(String, Level)>,
@@ -67,29 +66,32 @@ impl PinnedFeatures {
 fn parse_feature(text: &str) -> Result<(String, Level), &'static str> {
     let parsed =
         text.split_once('=').and_then(|(name, level)| Some((name.into(), level.parse().ok()?)));
-    parsed.ok_or("expected NAME=LEVEL, such as janus.version=1")
+    parsed.ok_or("expected NAME=LEVEL, such as janus.version=6")
 }
 
 impl FeaturesCommand {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
         // Connect to the controllers only if the cluster secret is available. Otherwise, read the
         // feature levels through the Kafka protocol.
-        let controllers =
-            match common.selected_local_cluster()?.is_some() || common.secret()?.is_some() {
-                true => Some(Controllers::find_waiting_for_active(common).await?),
-                false => None,
-            };
+        let controllers = match self.controllers.are_given()
+            || common.selected_local_cluster()?.is_some()
+            || common.secret()?.is_some()
+        {
+            true => Some(self.controllers.find_waiting_for_active(common).await?),
+            false => None,
+        };
         let features = fetch_features(common, controllers.as_ref()).await?;
         if let Some(Action::Finalize { dry_run, yes }) = self.action {
             check_servers_match_tool_level(&features)?;
             let is_irreversible = !dry_run && level_of(&features.finalized, JANUS_VERSION) < LATEST;
-            if level_of(&features.finalized, JANUS_VERSION) < RELEASE_0_4 {
-                warn_of_address_ranges(common, controllers.as_ref()).await;
+            if let Some(controllers) = controllers.as_ref().filter(|_| features.needs_migration()) {
+                warn_of_migration(common, controllers).await?;
             }
             if is_irreversible && !yes && can_prompt() {
                 confirm("Finalize the upgrade? Servers cannot be rolled back afterwards.")?;
             }
-            return finalize(common, controllers.as_ref(), &features, dry_run).await;
+            return finalize(common, &self.controllers, controllers.as_ref(), &features, dry_run)
+                .await;
         }
         let output = common.output();
         output.print_json_or_table(&features, || table(&features))?;
@@ -103,22 +105,20 @@ impl FeaturesCommand {
     }
 }
 
-/// Fetches the feature levels from the active controller, or else from each server.
+/// Fetches the feature levels from the active controller, or else from each broker.
 async fn fetch_features(
     common: &GlobalOptions,
     controllers: Option<&Controllers>,
 ) -> Result<Features> {
-    let mut features = Features::default();
     if let Some(controllers) = controllers {
-        if let Some(features) = Features::of(controllers.quorum_reply()?) {
-            return Ok(features);
-        }
-        let cluster = controllers.to_recovery_cluster();
-        for (id, endpoint) in cluster.controllers {
-            let reply =
-                describe_quorum(&[endpoint], &cluster.cluster_id, &cluster.credentials).await.view;
-            features.servers.push(ServerBuild::of_controller(id, reply));
-        }
+        return Features::of(controllers.quorum_reply()?).context(super::voters::NONE_ACTIVE);
+    }
+    let mut features = Features::default();
+    if let Some(rejected) = RejectedStore::fetch(&common.bootstrap()?).await {
+        let problem = rejected.quorum.store_problem.unwrap_or_default();
+        bail!(
+            "{problem}\nOnly the controllers can respond now: pass the cluster secret with --secret-file"
+        );
     }
     let mut client = common.connect().await?;
     let request = ApiVersionsRequest {
@@ -132,29 +132,15 @@ async fn fetch_features(
     Ok(features)
 }
 
-/// Lists the stored ACLs with an address range, which have no effect before the upgrade.
-async fn warn_of_address_ranges(common: &GlobalOptions, controllers: Option<&Controllers>) {
-    let acls = async {
-        match controllers {
-            Some(it) => {
-                Ok(super::metadata::fetch(it).await?.image.acls.find(&AclFilter::default()))
-            }
-            None => common.connect().await?.describe_enforced_acls().await,
-        }
-    };
-    let output = common.output();
-    match acls.await {
-        Ok(acls) => {
-            let is_range =
-                |it: &&AclBinding| it.entry.inactivity(false) == Some(Inactivity::RangesDisabled);
-            for acl in acls.iter().filter(is_range) {
-                output.warn(format!("finalizing puts this ACL into effect: {acl}"));
-            }
-        }
-        Err(error) => output.warn(format!(
-            "cannot list the ACLs with an address range, which finalizing puts into effect: {error:#}"
-        )),
+async fn warn_of_migration(common: &GlobalOptions, controllers: &Controllers) -> Result<()> {
+    let image = super::metadata::fetch(controllers).await?.image;
+    let is_raft = controllers.quorum_reply()?.zookeeper_connect.is_empty();
+    for effect in
+        migration::effects(&image, Some(if is_raft { Mode::Raft } else { Mode::ZooKeeper }))
+    {
+        common.output().warn(format!("after the migration, {effect}"));
     }
+    Ok(())
 }
 
 fn table(features: &Features) -> Table {
@@ -163,32 +149,47 @@ fn table(features: &Features) -> Table {
         table.add_row([
             format!("{} {}", it.role, it.id),
             it.build.clone().unwrap_or_else(|| "-".into()),
-            it.max_level
-                .map_or_else(|| "-".into(), |max| format!("{JANUS_VERSION}={INITIAL}-{max}")),
+            it.max_level.map_or_else(
+                || "-".into(),
+                |max| format!("{JANUS_VERSION}={}-{max}", lowest_level(max)),
+            ),
             features.format_levels(),
         ]);
     }
     table
 }
 
+/// The lowest `janus.version` of the release whose highest is `max`.
+fn lowest_level(max: Level) -> Level {
+    if max > FLOOR { max - 1 } else { metadata::features::INITIAL }
+}
+
 async fn finalize(
     common: &GlobalOptions,
+    flags: &ControllerFlags,
     controllers: Option<&Controllers>,
     before: &Features,
     dry_run: bool,
 ) -> Result<()> {
     let after = Features { finalized: TABLE.highest_levels(LATEST), ..Features::default() };
-    let mut update =
+    let update =
         UpdateFeatures { validate_only: dry_run, ..UpdateFeatures::upgrade_all_to_highest(LATEST) };
-    // An older controller reports only the first update that it rejects. Its highest level explains
-    // more than a feature that it does not know.
-    update.updates.sort_by_key(|it| it.feature != JANUS_VERSION);
     match controllers {
         Some(controllers) => {
             let mut client = controllers.connect_to_active().await?;
             let command = Command::UpdateFeatures(update);
-            submit(&mut client, &controllers.cluster_id, "janus features finalize", &command)
-                .await?;
+            let by = "janus features finalize";
+            let submitted = submit(&mut client, &controllers.cluster_id, by, &command).await;
+            if before.needs_migration() && !dry_run {
+                // The controller loads the migrated store again, which can cost it the response.
+                let now = flags.find_waiting_for_active(common).await?;
+                if fetch_features(common, Some(&now)).await?.finalized != after.finalized {
+                    submitted?;
+                    bail!("the migration is not complete: run the command again");
+                }
+            } else {
+                submitted?;
+            }
         }
         None => update_through_broker(common, update).await?,
     }
@@ -205,9 +206,7 @@ async fn finalize(
         .print_json_or_message(&document, || format!("{sentence} {}", after.format_levels()))?)
 }
 
-/// Fails unless the servers support the same highest feature level as this tool. The CLI checks
-/// this itself, because a controller from a release without feature levels cannot list outdated
-/// servers.
+/// Fails unless the servers support the same highest feature level as this tool.
 fn check_servers_match_tool_level(features: &Features) -> Result<()> {
     if features.servers.iter().any(|it| it.max_level > Some(LATEST)) {
         bail!("the cluster runs a newer release than this tool; upgrade janus first");

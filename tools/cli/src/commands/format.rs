@@ -9,7 +9,6 @@ use config::address::VoterAddress;
 use config::directory::{ClusterId, DirectoryError};
 use config::{set_in_text, setting};
 use deployment::format::{format_directory, load, random_cluster_id};
-use metadata::features::{JANUS_VERSION, SECURITY};
 use util::UsageError;
 
 use crate::arguments::GlobalOptions;
@@ -62,12 +61,6 @@ impl FormatCommand {
         let users =
             self.add_scram.iter().map(|it| super::add_scram::parse(it)).collect::<Result<Vec<_>>>();
         let users = users.map_err(|error| UsageError::new(format!("--add-scram: {error:#}")))?;
-        if !users.is_empty() && features.get(JANUS_VERSION).is_some_and(|level| *level < SECURITY) {
-            return Err(UsageError::new(format!(
-                "--add-scram requires {JANUS_VERSION} {SECURITY}"
-            ))
-            .into());
-        }
         if let Some(controllers) = &self.initial_controllers {
             write_voters(config, controllers)?;
         }

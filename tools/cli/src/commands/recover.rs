@@ -4,18 +4,16 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
-use health::tool_credentials;
 use indicatif::ProgressBar;
 use recovery::{
     ControllerConnector, ExportedMetadata, Operator, Options, Plan, Report, WaitingPartition,
 };
-use util::UsageError;
 use util::words::plain_count_with_noun;
 
 use super::metadata::read_export;
-use super::voters::{Controllers, parse_voter};
+use super::voters::ControllerFlags;
 use crate::AlreadyReported;
 use crate::arguments::GlobalOptions;
 use crate::output::{Output, confirm, print_stderr};
@@ -42,13 +40,8 @@ pub(super) struct RecoverOptions {
     /// Elect leaders without waiting for replicas that are down or have lost their logs
     #[arg(long)]
     accept_data_loss: bool,
-    /// Controllers to contact if no broker can provide their addresses; needs --secret-file, and
-    /// --cluster-id or --from
-    #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',', value_parser = parse_voter)]
-    controllers: Vec<(i32, String)>,
-    /// The cluster.id in any server's meta.properties
-    #[arg(long, value_name = "ID", requires = "controllers", allow_hyphen_values = true)]
-    cluster_id: Option<String>,
+    #[command(flatten)]
+    controllers: ControllerFlags,
 }
 
 pub(super) async fn recover(common: &GlobalOptions, flags: RecoverOptions) -> Result<()> {
@@ -101,35 +94,8 @@ async fn find_cluster(
     flags: &RecoverOptions,
     export: Option<&ExportedMetadata>,
 ) -> Result<ControllerConnector> {
-    if flags.controllers.is_empty() {
-        let controllers = Controllers::find(common).await;
-        return Ok(controllers
-            .context(
-                "find the controllers (or pass --controllers ID@HOST:PORT,... and --cluster-id ID)",
-            )?
-            .to_recovery_cluster());
-    }
     let exported = export.and_then(|it| it.image.cluster_id.as_deref());
-    let cluster_id = flags.cluster_id.as_deref().or(exported);
-    let cluster_id = cluster_id.ok_or_else(|| {
-        UsageError::new(
-            "--controllers needs --cluster-id or --from; the ID is in any server's meta.properties",
-        )
-    })?;
-    let credentials = match common.secret()? {
-        Some(secret) => tool_credentials(&secret, cluster_id, &common.credentials()),
-        None => {
-            let local = common.selected_local_cluster()?;
-            local
-                .ok_or_else(|| UsageError::new("--controllers needs --secret-file"))?
-                .controller_credentials(cluster_id)?
-        }
-    };
-    Ok(ControllerConnector {
-        cluster_id: cluster_id.to_owned(),
-        credentials,
-        controllers: flags.controllers.iter().cloned().collect(),
-    })
+    Ok(flags.controllers.find(common, exported).await?.to_recovery_cluster())
 }
 
 struct TerminalOperator<'a> {
@@ -223,6 +189,7 @@ fn format_plan(plan: &Plan, accept_data_loss: bool) -> String {
     if !plan.restored_topics.is_empty() {
         lines.push("restored topics may have missed transaction markers; afterwards, run `janus transactions list --hanging`".into());
     }
+    lines.extend(plan.migration.iter().map(|it| format!("WARNING: the copy is migrated, so {it}")));
     for it in &plan.omitted_configs {
         let (topic, copy, values) = (&it.topic, &it.copy, &it.values);
         lines.push(format!("topic {topic} has another configuration in copy {copy}, of which only a longer retention is applied: {values:?}"));

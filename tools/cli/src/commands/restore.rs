@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 use backup::{BackupSet, Expiring, RestorePlan, Selection, TopicOptions, TopicPlan};
 use clap::Args;
 use jiff::Timestamp;
+use metadata::migration;
 use mirror::Pattern;
 use serde_json::json;
 use util::UsageError;
@@ -97,6 +98,14 @@ impl Restore {
         let set = BackupSet::open(&self.s3.locate(&self.from)?, self.before, None)
             .and_then(|it| it.without_servers(&self.without.into_iter().collect()))
             .map_err(classify)?;
+        if let Some(obstacle) = migration::obstacles(set.metadata()).pop() {
+            bail!(
+                "the backup cannot be migrated, so restore it with the release that wrote it: {obstacle}"
+            );
+        }
+        for effect in migration::effects(set.metadata(), None) {
+            output.warn(format!("the backup is migrated, so {effect}"));
+        }
         let plan = read_backup(output, |progress| RestorePlan::new(&set, &servers, progress))?;
         check_losses(&plan.selection, self.accept_data_loss, output)?;
         let spinner = output.start_spinner("restoring");

@@ -9,7 +9,6 @@ use clap::Args;
 use deployment::secure::{LIBRDKAFKA_PROPERTIES, SecurityFiles};
 use health::{Mode, ServerId};
 use local_cluster::{BASE_MAX, BUCKET_SETTING, LocalCluster, StopResult, UpOptions};
-use metadata::features::{JANUS_VERSION, SECURITY};
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tokio::signal::unix::{SignalKind, signal};
@@ -83,10 +82,6 @@ impl Up {
         }
         let (detach, console) = (self.detach, self.console);
         let features = self.features.levels()?;
-        if self.secure && features.get(JANUS_VERSION).is_some_and(|level| *level < SECURITY) {
-            let reason = format!("--secure needs {JANUS_VERSION} {SECURITY}; remove --feature");
-            return Err(UsageError::new(reason).into());
-        }
         let (mut cluster, mut set) = (common.cluster_to_start()?, self.set);
         if self.tiered {
             if set.iter().any(|it| it.0 == BUCKET_SETTING) {
@@ -116,8 +111,10 @@ impl Up {
         };
         if let Err(error) = started {
             // Startup failed, so stop the servers that it started. They would interfere with the
-            // next `janus up`.
-            stop(&cluster, &running, &output).await?;
+            // next `janus up`. A migration needs them.
+            if !error.is::<local_cluster::AwaitsMigration>() {
+                stop(&cluster, &running, &output).await?;
+            }
             return Err(error);
         }
         if detach {

@@ -17,6 +17,7 @@ use local_cluster::LocalCluster;
 use metadata::{Command, Record, codec};
 use tokio::time::timeout;
 use tonic::Code;
+use util::UsageError;
 
 use crate::arguments::GlobalOptions;
 
@@ -30,7 +31,7 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(30);
 const ELECTIONS_MAX: usize = 5;
 /// The timeout of a voter change, long enough for a new voter to fetch all metadata.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
-const NONE_ACTIVE: &str = "no controller is active; `janus status` shows the cause";
+pub(super) const NONE_ACTIVE: &str = "no controller is active; `janus status` shows the cause";
 
 /// Add a running controller to the voters
 #[derive(Debug, Args)]
@@ -150,6 +151,81 @@ impl QuorumReplaceCommand {
     }
 }
 
+/// The flags with which a command finds the controllers while no broker serves.
+#[derive(Debug, Args)]
+pub(super) struct ControllerFlags {
+    /// Controllers to contact if no broker can provide their addresses; needs --secret-file and
+    /// --cluster-id
+    #[arg(long, global = true, value_name = "ID@HOST:PORT,...", value_delimiter = ',', value_parser = parse_voter)]
+    controllers: Vec<(i32, String)>,
+    /// The cluster.id in any server's meta.properties
+    #[arg(
+        long,
+        global = true,
+        value_name = "ID",
+        requires = "controllers",
+        allow_hyphen_values = true
+    )]
+    cluster_id: Option<String>,
+}
+
+impl ControllerFlags {
+    pub(super) fn are_given(&self) -> bool {
+        !self.controllers.is_empty()
+    }
+
+    /// Contacts the named controllers, or else finds them. `known_id` replaces `--cluster-id`.
+    pub(super) async fn find(
+        &self,
+        common: &GlobalOptions,
+        known_id: Option<&str>,
+    ) -> Result<Controllers> {
+        if !self.are_given() {
+            return Controllers::find(common).await.context(
+                "find the controllers (or pass --controllers ID@HOST:PORT,... and --cluster-id ID)",
+            );
+        }
+        let cluster_id = self.cluster_id.as_deref().or(known_id).ok_or_else(|| {
+            UsageError::new(
+                "--controllers needs --cluster-id; the ID is in any server's meta.properties",
+            )
+        })?;
+        let credentials = match (common.secret()?, common.selected_local_cluster()?) {
+            (Some(secret), _) => tool_credentials(&secret, cluster_id, &common.credentials()),
+            (None, Some(local)) => local.controller_credentials(cluster_id)?,
+            (None, None) => return Err(UsageError::new("--controllers needs --secret-file").into()),
+        };
+        Controllers::at(
+            cluster_id.to_owned(),
+            credentials,
+            self.controllers.iter().cloned().collect(),
+        )
+        .await
+    }
+
+    pub(super) async fn find_waiting_for_active(
+        &self,
+        common: &GlobalOptions,
+    ) -> Result<Controllers> {
+        wait_for_active(|| self.find(common, None)).await
+    }
+}
+
+/// Repeats `find` for up to `ELECTED_WITHIN`, until a controller is active.
+async fn wait_for_active<F>(find: impl Fn() -> F) -> Result<Controllers>
+where
+    F: Future<Output = Result<Controllers>>,
+{
+    let deadline = Instant::now() + ELECTED_WITHIN;
+    loop {
+        let found = find().await?;
+        if found.quorum.confirmed_active_id().is_some() || Instant::now() >= deadline {
+            return Ok(found);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// A cluster's controllers, with the addresses and credentials needed to connect to them.
 pub(super) struct Controllers {
     pub(super) cluster_id: String,
@@ -199,6 +275,14 @@ impl Controllers {
                 }
             };
         let credentials = tool_credentials(&secret, &cluster_id, &bootstrap.credentials);
+        Self::at(cluster_id, credentials, known).await
+    }
+
+    async fn at(
+        cluster_id: String,
+        credentials: Credentials,
+        known: BTreeMap<i32, String>,
+    ) -> Result<Self> {
         let endpoints: Vec<String> = known.values().cloned().collect();
         let quorum = describe_quorum(&endpoints, &cluster_id, &credentials).await;
         quorum.check_secret()?;
@@ -208,14 +292,7 @@ impl Controllers {
     /// Like [`Self::find`], but if no controller is active, waits up to `ELECTED_WITHIN` for one to
     /// be elected.
     pub(super) async fn find_waiting_for_active(common: &GlobalOptions) -> Result<Self> {
-        let deadline = Instant::now() + ELECTED_WITHIN;
-        loop {
-            let found = Self::find(common).await?;
-            if found.quorum.confirmed_active_id().is_some() || Instant::now() >= deadline {
-                return Ok(found);
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        wait_for_active(|| Self::find(common)).await
     }
 
     pub(super) async fn of_local_cluster(cluster: &LocalCluster) -> Result<Self> {

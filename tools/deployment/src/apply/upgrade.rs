@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use metadata::features::{INITIAL, JANUS_VERSION, Level, RELEASE_0_5};
+use metadata::features::{FLOOR, INITIAL, JANUS_VERSION, Level};
 
 /// The release whose highest level is the lowest one of this release.
 const PREVIOUS_RELEASE: &str = "0.5.0";
@@ -18,7 +18,7 @@ pub enum UpgradeRefusal {
     )]
     OlderRelease { host: String, version: String },
     #[error(
-        "the cluster is at {JANUS_VERSION} {level}, but a rolling upgrade needs {RELEASE_0_5}; if it \
+        "the cluster is at {JANUS_VERSION} {level}, but a rolling upgrade needs {FLOOR}; if it \
          runs {PREVIOUS_RELEASE}, run `janus features finalize` with the tool of that release first. \
          If it runs an older release, upgrade to {PREVIOUS_RELEASE} and finalize first, or {MIGRATE}"
     )]
@@ -27,12 +27,12 @@ pub enum UpgradeRefusal {
 
 /// Checks that servers of this release can join a cluster with this finalized `janus.version`.
 pub fn check_finalized_level(level: Level) -> Result<(), UpgradeRefusal> {
-    if level < RELEASE_0_5 { Err(UpgradeRefusal::NotFinalized { level }) } else { Ok(()) }
+    if level < FLOOR { Err(UpgradeRefusal::NotFinalized { level }) } else { Ok(()) }
 }
 
 /// Checks that servers of this release can join those of `version`, which run on `host`.
 pub(super) fn check_running_release(host: &str, version: &str) -> Result<(), UpgradeRefusal> {
-    if *supported_levels(version).end() < RELEASE_0_5 {
+    if *supported_levels(version).end() < FLOOR {
         return Err(UpgradeRefusal::OlderRelease { host: host.into(), version: version.into() });
     }
     Ok(())
@@ -40,7 +40,7 @@ pub(super) fn check_running_release(host: &str, version: &str) -> Result<(), Upg
 
 /// Whether the programs of `version` cannot run at the levels of older releases.
 pub(super) fn needs_finalized_cluster(version: &str) -> bool {
-    *supported_levels(version).start() >= RELEASE_0_5
+    *supported_levels(version).start() >= FLOOR
 }
 
 /// Reads the output of `--version`, as in "janus 0.6.0 (build 23cda0a8, janus.version 6-7)". That of

@@ -13,7 +13,9 @@ const NO_ELECTIONS: &str = "metadata changes and leader elections are unavailabl
 impl Rules<'_> {
     pub(super) fn check_store(&mut self) {
         let Some(problem) = &self.status.store_problem else { return };
-        let severity = if self.status.controller.is_some() { Degraded } else { Failing };
+        let is_migrated = self.status.features.as_ref().is_none_or(|it| !it.needs_migration());
+        let serves = self.status.controller.is_some() && is_migrated;
+        let severity = if serves { Degraded } else { Failing };
         match problem.split_once(": ") {
             Some((summary, detail)) => {
                 self.add_finding(severity, Subject::Store, summary).set_detail(detail)

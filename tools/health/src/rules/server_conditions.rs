@@ -10,9 +10,10 @@ use crate::server_id::{Role, ServerId};
 use crate::{Health, Subject};
 
 /// The kinds that other rules report for the cluster as a whole, from the responses of all servers.
-const CLUSTER_WIDE: [&ConditionKind; 4] = [
+const CLUSTER_WIDE: [&ConditionKind; 5] = [
     kinds::VOTER_OUT_OF_SYNC,
     kinds::METADATA_STORE_REJECTED,
+    kinds::MIGRATION_REQUIRED,
     kinds::REGISTRATION_REJECTED,
     kinds::HEALING_PAUSED,
 ];

@@ -158,7 +158,9 @@ impl TestCluster {
         let (store, endpoints) = (self.store.clone(), self.endpoints.clone());
         let quorum = Arc::new(TestQuorum { store, endpoints, divergence: self.divergence.clone() });
         let task = tokio::spawn(async move {
-            node.run(listener, quorum, pending()).await.unwrap();
+            let error = node.run(listener, quorum, pending()).await.unwrap_err();
+            eprintln!("controller {id} exited: {error:#}");
+            error.to_string()
         });
         TestController { id, endpoint, task }
     }
@@ -262,10 +264,14 @@ impl CoordinationBackend for TestQuorum {
 pub struct TestController {
     pub id: ControllerId,
     pub endpoint: String,
-    task: JoinHandle<()>,
+    task: JoinHandle<String>,
 }
 
 impl TestController {
+    pub async fn wait_for_exit(mut self) -> String {
+        tokio::time::timeout(WAIT_TIMEOUT, &mut self.task).await.expect("it exits").unwrap()
+    }
+
     pub async fn client(&self, credentials: Credentials) -> ControllerClient {
         connect(&self.endpoint, WAIT_TIMEOUT, credentials).await.unwrap()
     }

@@ -11,7 +11,6 @@ use kafka::messages::describe_share_group_offsets::{
 };
 use kafka::messages::{AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest};
 use lab_history::queue::Reset;
-use metadata::features::SHARE_VERSION;
 use records::Record;
 use tokio::time::sleep;
 
@@ -26,11 +25,10 @@ const GROUP: i8 = 32;
 const DEAD_LETTERS: &str = "dlq.all";
 
 impl Client {
-    /// Enables share groups and stores their settings, before the first fault.
+    /// Stores the share groups' settings, before the first fault.
     pub async fn prepare_queues(&mut self) {
         let history = self.history.clone();
         for config in history.share_groups() {
-            self.enable_feature(SHARE_VERSION, 2).await;
             let settings = [
                 (config.from_earliest, "share.auto.offset.reset", "earliest"),
                 (config.read_committed, "share.isolation.level", "read_committed"),

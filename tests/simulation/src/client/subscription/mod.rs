@@ -14,7 +14,6 @@ use kafka::messages::create_partitions::CreatePartitionsTopic;
 use kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use kafka::messages::{CreatePartitionsRequest, OffsetCommitRequest};
 use kafka::{ErrorCode, Str};
-use metadata::features::{GROUP_VERSION, STREAMS_VERSION};
 use tokio::time::sleep;
 
 use super::Client;
@@ -45,7 +44,6 @@ struct Subscriber<'a> {
 impl Client {
     pub(super) async fn run_group_member(&mut self, config: &GroupMemberSpec) {
         let is_classic = config.kind == MemberKind::Classic;
-        let is_enabled = self.enable_protocol(config.kind).await;
         let id = if is_classic {
             Str::new()
         } else {
@@ -62,17 +60,8 @@ impl Client {
             is_in_sync: false,
             known_partitions: Vec::new(),
         };
-        if is_enabled {
-            member.run_heartbeat_loop().await;
-        } else if member.consumer_heartbeat().await.is_ok() {
-            member.client.report_feature_gate_bypass("ConsumerGroupHeartbeat");
-        }
+        member.run_heartbeat_loop().await;
         member.leave().await;
-    }
-
-    async fn enable_protocol(&mut self, kind: MemberKind) -> bool {
-        let feature = if kind.is_stream_thread() { STREAMS_VERSION } else { GROUP_VERSION };
-        kind == MemberKind::Classic || self.enable_feature(feature, 1).await
     }
 
     pub(super) async fn add_partitions(&mut self, topic: &str, count: i32) {
@@ -98,9 +87,7 @@ impl Subscriber<'_> {
         let GroupMemberSpec { group, kind, stay_ms, .. } = self.config;
         let until = now() + stay_ms * MILLISECOND;
         self.client.evidence.borrow_mut().ownership_entry(group).changed = now();
-        // Enable the protocol on every iteration, because a recovery from outdated metadata can
-        // disable it.
-        while self.client.enable_protocol(*kind).await {
+        loop {
             let result = match kind {
                 MemberKind::Classic => self.classic_heartbeat().await,
                 _ => self.consumer_heartbeat().await,

@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kafka::ErrorCode;
-use metadata::features::{JANUS_VERSION, TRANSACTION_VERSION, TRANSACTIONS};
 use tokio::time::sleep;
 
 use super::wire::RequestError;
@@ -88,12 +87,6 @@ impl Client {
 
 impl Producer<'_> {
     async fn run(&mut self) -> Result<(), RequestError> {
-        let level = if self.is_classic() { 0 } else { 2 };
-        if !self.client.enable_feature(TRANSACTION_VERSION, level).await {
-            self.init_producer_id(-1, -1).await?;
-            self.client.report_feature_gate_bypass("InitProducerId");
-            return Ok(());
-        }
         self.init_new_instance().await?;
         for left in (0..self.config.count).rev() {
             let end = match self.random.below(3) {
@@ -229,7 +222,6 @@ impl Producer<'_> {
             self.log_event(format!("cannot {action} yet: {failure}"));
             if is_fatal(failure)
                 || is_lost && retries == RetryPolicy::UntilResponseIsLost
-                || self.client.feature_level(JANUS_VERSION) < TRANSACTIONS
                 || self.client.report_if_retries_overdue(since, action, "transaction", failure)
             {
                 return result;

@@ -16,7 +16,7 @@ use util::words::plain_count_with_noun;
 use util::{atomic_file, text};
 
 use crate::arguments::GlobalOptions;
-use crate::commands::voters::Controllers;
+use crate::commands::voters::ControllerFlags;
 use crate::output::print_exact;
 
 /// The maximum size of an export file, far above that of the largest supported cluster.
@@ -28,6 +28,8 @@ const BYTES_MAX: u64 = 4 << 30;
 pub(crate) struct MetadataExportCommand {
     /// Output file [default: stdout]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    controllers: ControllerFlags,
 }
 
 /// The first line of an export.
@@ -56,7 +58,7 @@ impl Header {
 
 impl MetadataExportCommand {
     pub(super) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let controllers = Controllers::find_waiting_for_active(common).await?;
+        let controllers = self.controllers.find_waiting_for_active(common).await?;
         let known = super::fetch(&controllers).await?;
         let epoch = known.epoch.unwrap_or_default();
         let header = Header {
