@@ -219,7 +219,9 @@ pub fn restrict_outcome_to_level(
         && finalized < LATEST
         && matches!(records.last(), Some(Record::Broker(_)))
     {
-        records.push(Record::FeatureLevels(FeatureLevels::at(LATEST)));
+        // The second record undoes the first, so the level stays.
+        let current = image.feature_levels.as_deref().cloned().unwrap_or_default();
+        records.extend([FeatureLevels::at(LATEST), current].map(Record::FeatureLevels));
     }
     Ok(records)
 }

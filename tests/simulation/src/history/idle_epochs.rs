@@ -4,7 +4,8 @@
 use super::generate::ScenarioRng;
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    ClientOperation, FaultKind, History, Machine, Partition, ProducerKind, RepeatedOperation,
+    ClientOperation, FaultKind, FileDamage, History, Machine, Partition, ProducerKind,
+    RepeatedOperation,
 };
 
 fn produce(to: &Partition) -> ClientOperation {
@@ -51,5 +52,17 @@ pub(super) fn add_leader_changes(rng: &mut ScenarioRng, history: &mut History) {
     for broker in [first, third] {
         let fault = rng.one_of(&[FaultKind::Kill, FaultKind::PowerCut])(broker);
         add_fault(history, at_ms, rng.between(300, 900), fault);
+    }
+    // Without their in-sync records, only the last records tell the logs apart.
+    if rng.one_in(2) {
+        for on in [first, third] {
+            let (damage, kind) = (FileDamage::BadSector, "janus-high-watermarks".parse().ok());
+            add_fault(
+                history,
+                at_ms + 100,
+                0,
+                FaultKind::DamageFile { damage, kind, of: to.clone(), on },
+            );
+        }
     }
 }
