@@ -146,7 +146,8 @@ fn soak_a_restored_store_of_level_1_is_recovered_instead_of_migrated() {
 #[ignore = "make soak"]
 fn soak_a_mode_switch_of_the_previous_release_is_aborted_before_the_migration() {
     let old = released();
-    with_cluster_of_release(&old, &["--feature janus.version=4"], |cluster| {
+    let settings = ["--feature janus.version=4", "broker.session.timeout.ms=600000"];
+    with_cluster_of_release(&old, &settings, |cluster| {
         produce(cluster, &old, "orders");
         if cluster.mode == Mode::ZooKeeper {
             cluster.janus_of_release(&old, "mode switch --to raft").run_successfully();
