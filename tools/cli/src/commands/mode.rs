@@ -16,7 +16,7 @@ use serde::Serialize;
 use util::words::plain_count_with_noun;
 
 use super::recover::{RecoverOptions, recover};
-use super::voters::Controllers;
+use super::voters::{ControllerFlags, Controllers};
 use crate::arguments::GlobalOptions;
 use crate::output::Table;
 
@@ -76,7 +76,10 @@ pub(crate) struct ModeSwitchCommand {
 /// Abort a mode switch that has not been committed
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus mode abort")]
-pub(crate) struct ModeAbortCommand {}
+pub(crate) struct ModeAbortCommand {
+    #[command(flatten)]
+    controllers: ControllerFlags,
+}
 
 /// Recover from a lost or rejected metadata store, or from lost broker disks
 #[derive(Debug, Args)]
@@ -178,8 +181,8 @@ impl ModeCommand {
             Self::Plan(command) => command.run(common).await,
             Self::Switch(command) => command.run(common).await,
             Self::Recover(command) => recover(common, command.options).await,
-            Self::Abort(_) => {
-                let controllers = Controllers::find(common).await?;
+            Self::Abort(command) => {
+                let controllers = command.controllers.find(common, None).await?;
                 let before = ModeResponses::fetch(&controllers).await?;
                 change_mode(&controllers, "", "", false).await?;
                 let after = ModeResponses::fetch(&controllers).await?.hint;

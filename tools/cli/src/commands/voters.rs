@@ -50,6 +50,8 @@ pub(crate) struct QuorumAddCommand {
 pub(crate) struct QuorumRemoveCommand {
     /// The controller's node.id
     id: i32,
+    #[command(flatten)]
+    controllers: ControllerFlags,
 }
 
 /// Replace a voter that lost its disk
@@ -75,33 +77,13 @@ impl QuorumAddCommand {
 pub(super) async fn add_voter(common: &GlobalOptions, id: i32, endpoint: String) -> Result<()> {
     let controllers = Controllers::find_waiting_for_active(common).await?;
     controllers.check_reachable(id, &endpoint).await?;
-    controllers.change_voters(common, id, Change::AddAt(endpoint)).await
-}
-
-/// Removes a controller from the raft quorum. Returns whether it was a member.
-pub(super) async fn remove_voter(common: &GlobalOptions, id: i32) -> Result<bool> {
-    let controllers = Controllers::find_waiting_for_active(common).await?;
-    let members = &controllers.quorum_reply()?.members;
-    // In ZooKeeper mode, controllers have no directory IDs.
-    let Some(member) = members.iter().find(|it| it.id == id && !it.directory_id.is_empty()) else {
-        return Ok(false);
-    };
-    let disk = member.directory_id.clone();
-    controllers.change_voters(common, id, Change::RemoveDirectoryId(disk)).await?;
-    Ok(true)
-}
-
-pub(super) async fn unregister_controller(common: &GlobalOptions, id: i32) -> Result<Vec<Record>> {
-    let controllers = Controllers::find_waiting_for_active(common).await?;
-    let mut client = controllers.connect_to_active().await?;
-    let command = Command::RemoveController { id };
-    submit(&mut client, &controllers.cluster_id, "janus quorum remove", &command).await
+    controllers.change_voters(id, Change::AddAt(endpoint)).await
 }
 
 impl QuorumRemoveCommand {
     pub(crate) async fn run(self, common: &GlobalOptions) -> Result<()> {
-        let controllers = Controllers::find_waiting_for_active(common).await?;
-        let was_voter = remove_voter(common, self.id).await?;
+        let controllers = self.controllers.find_waiting_for_active(common).await?;
+        let was_voter = controllers.remove_voter(self.id).await?;
         if !was_voter
             && let Ok(candidate) = controllers.member(self.id)
             && controllers.check_reachable(self.id, &candidate.endpoint).await.is_ok()
@@ -112,7 +94,7 @@ impl QuorumRemoveCommand {
         let removed = loop {
             // Unregister the controller. Retry on errors, because removing the active controller
             // from the voters triggers an election.
-            match unregister_controller(common, self.id).await {
+            match async { controllers.refreshed().await?.unregister(self.id).await }.await {
                 Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
                 removed => break removed,
             }
@@ -137,11 +119,8 @@ impl QuorumReplaceCommand {
         let lost = controllers.member(self.id)?.clone();
         let endpoint = self.at.unwrap_or(lost.endpoint);
         controllers.check_reachable(self.id, &endpoint).await?;
-        controllers
-            .change_voters(common, self.id, Change::RemoveDirectoryId(lost.directory_id))
-            .await?;
-        let added =
-            controllers.change_voters(common, self.id, Change::AddAt(endpoint.clone())).await;
+        controllers.change_voters(self.id, Change::RemoveDirectoryId(lost.directory_id)).await?;
+        let added = controllers.change_voters(self.id, Change::AddAt(endpoint.clone())).await;
         added.with_context(|| {
             format!(
                 "controller {} is no longer a voter; start it, then run `janus quorum add {0}@{endpoint}`",
@@ -295,6 +274,13 @@ impl Controllers {
         wait_for_active(|| Self::find(common)).await
     }
 
+    /// Asks the same controllers again, and waits up to `ELECTED_WITHIN` for an active one.
+    async fn refreshed(&self) -> Result<Self> {
+        let Self { cluster_id, credentials, .. } = self;
+        wait_for_active(|| Self::at(cluster_id.clone(), credentials.clone(), self.endpoints()))
+            .await
+    }
+
     pub(super) async fn of_local_cluster(cluster: &LocalCluster) -> Result<Self> {
         let state = cluster.state()?;
         let credentials = cluster.controller_credentials(&state.cluster_id)?;
@@ -390,16 +376,33 @@ impl Controllers {
         }
     }
 
+    /// Removes a controller from the raft quorum. Returns whether it was a member.
+    pub(super) async fn remove_voter(&self, id: i32) -> Result<bool> {
+        let mut members = self.quorum_reply()?.members.iter();
+        // In ZooKeeper mode, controllers have no directory IDs.
+        let Some(member) = members.find(|it| it.id == id && !it.directory_id.is_empty()) else {
+            return Ok(false);
+        };
+        self.change_voters(id, Change::RemoveDirectoryId(member.directory_id.clone())).await?;
+        Ok(true)
+    }
+
+    pub(super) async fn unregister(&self, id: i32) -> Result<Vec<Record>> {
+        let mut client = self.connect_to_active().await?;
+        let command = Command::RemoveController { id };
+        submit(&mut client, &self.cluster_id, "janus quorum remove", &command).await
+    }
+
     /// Changes the quorum's voters. If a controller election interrupts the change, asks the next
     /// active controller to complete it, whether or not it was committed.
-    async fn change_voters(&self, common: &GlobalOptions, id: i32, change: Change) -> Result<()> {
+    async fn change_voters(&self, id: i32, change: Change) -> Result<()> {
         let (mut result, mut epoch) =
             (self.request_voter_change(id, change.clone()).await, self.quorum_reply()?.epoch);
         for _ in 0..ELECTIONS_MAX {
             if result.is_ok() {
                 break;
             }
-            let Ok(now) = Self::find_waiting_for_active(common).await else { break };
+            let Ok(now) = self.refreshed().await else { break };
             let Some(view) = now.quorum_reply().ok().filter(|it| it.epoch != epoch) else { break };
             let mut members = view.members.iter().filter(|it| it.id == id);
             let is_done = match &change {

@@ -14,7 +14,7 @@ use crate::commands::mode::{ModeResponses, switch};
 use crate::commands::reassigning::show_progress;
 use crate::commands::restarting::{Restarts, with_healing_paused};
 use crate::commands::status::{self, POLL_INTERVAL};
-use crate::commands::voters::{Controllers, add_voter, remove_voter, unregister_controller};
+use crate::commands::voters::{Controllers, add_voter};
 
 pub(super) struct Executor<'a> {
     seen: &'a Observation,
@@ -235,13 +235,20 @@ impl<'a> Executor<'a> {
         let (options, id) = (&self.seen.options, server.id.id);
         // A voter leaves the quorum while it runs, because the change may need its vote.
         if self.seen.cluster.as_ref().is_some_and(|it| it.mode == Mode::Raft) {
-            self.retry(async || remove_voter(options, id).await.map(drop)).await?;
+            self.retry(async || {
+                Controllers::find_waiting_for_active(options)
+                    .await?
+                    .remove_voter(id)
+                    .await
+                    .map(drop)
+            })
+            .await?;
         } else if self.seen.status.is_up(server.id) {
             self.servers.restarts.wait_until_it_can_stop(server.id).await?;
         }
         self.retire(server).await?;
         self.retry(async || {
-            unregister_controller(options, id).await?;
+            Controllers::find_waiting_for_active(options).await?.unregister(id).await?;
             let controllers = status::fetch(options).await?.controllers;
             ensure!(controllers.iter().all(|it| it.id != id), "{server} is still registered");
             Ok(())
@@ -312,7 +319,7 @@ async fn make_voter(options: &GlobalOptions, server: &Server) -> Result<()> {
                 own.is_some_and(|it| it.role == ControllerRole::Observer),
                 "{server} is not up"
             );
-            remove_voter(options, id).await?;
+            controllers.remove_voter(id).await?;
         }
         add_voter(options, id, server.endpoint.clone()).await?;
         ensure!(is_done().await?, "{server} is not a voter yet");
