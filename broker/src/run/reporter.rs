@@ -147,7 +147,8 @@ fn mark_deleted_topic_logs_offline(
 
 fn image_copy(broker: &Broker, origin: Origin, published: &PositionedImage) -> ImageCopy {
     let position = Position { epoch: published.epoch, offset: published.offset };
-    ImageCopy::new(origin, broker.options.id, position, published.image.clone())
+    let copy = ImageCopy::new(origin, broker.options.id, position, published.image.clone());
+    ImageCopy { max_level: broker.build.max_level, ..copy }
 }
 
 type MetadataCopyStream = tokio_stream::Iter<std::vec::IntoIter<grpc::MetadataCopy>>;

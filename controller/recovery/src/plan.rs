@@ -109,10 +109,10 @@ impl Plan {
         if source.origin == Origin::Logs {
             image.apply(&Record::FeatureLevels(levels_of_rebuilt_metadata(survey)));
         }
-        if let Some(obstacle) = migration::obstacles(&image).pop() {
+        if let Some(obstacle) = migration::obstacles(&image).pop().filter(|_| replaces_store) {
             return Err(Error::NotMigratable(obstacle));
         }
-        let migration = migration::effects(&image, None);
+        let migration = if replaces_store { migration::effects(&image, None) } else { Vec::new() };
         for topic in &restored_topics {
             topic.request.records(&image).iter().for_each(|record| image.apply(record));
         }
@@ -358,5 +358,7 @@ fn levels_of_rebuilt_metadata(survey: &SurvivingMetadata) -> FeatureLevels {
     let copies = survey.non_empty_copies().filter(|it| !it.image.topics.is_empty());
     let newest = copies.max_by_key(|it| it.position).map(|it| migration::migrated(&it.image));
     let known = newest.and_then(|it| it.feature_levels.as_deref().cloned());
-    known.unwrap_or_else(|| FeatureLevels::at(survey.quorum.highest_level()))
+    let brokers = survey.broker_copies().map(|it| it.max_level);
+    known
+        .unwrap_or_else(|| FeatureLevels::at(brokers.fold(survey.quorum.highest_level(), Ord::min)))
 }

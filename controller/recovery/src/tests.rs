@@ -192,6 +192,18 @@ fn without_any_copy_the_topics_are_rebuilt_from_the_logs_on_request() {
 }
 
 #[test]
+fn a_rebuild_from_the_logs_does_not_lock_out_a_broker_of_the_previous_release() {
+    for max_level in [metadata::features::FLOOR, metadata::features::LATEST] {
+        let logs = Some(build_log_report(1, &[(ORDERS, 0, LogState::Unopened)]));
+        let empty = image_copy(Origin::Broker, 1, 0, ClusterImage::default());
+        let copies =
+            [ImageCopy { logs, max_level, ..empty }, ImageCopy::empty_for_log_recovery("id")];
+        let plan = Plan::new(&surviving_metadata(copies), &[], Some("logs")).unwrap();
+        assert_eq!(plan.image.janus_version(), max_level);
+    }
+}
+
+#[test]
 fn a_deleted_topic_is_not_restored() {
     let stale = || broker_copy(2, 5, &[ORDERS, LATER], &[(LATER, 0)]);
     let without_proof = plan([stale(), broker_copy(1, 9, &[ORDERS], &[])]);

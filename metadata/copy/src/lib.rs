@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::{Stream, TryStreamExt};
 use grpc::{MetadataCopy, MetadataPosition};
+use metadata::features::{FLOOR, LATEST, Level};
 use metadata::identity::{self, ConflictKind, SeenMetadata, StoreState};
 use metadata::log_report::LogReport;
 use metadata::{Cluster, ClusterImage, ControllerEpoch, Position, Record, codec};
@@ -70,11 +71,14 @@ pub struct ImageCopy {
     pub image: Arc<ClusterImage>,
     /// The state of the sender's partition logs. `None` unless the sender is a broker.
     pub logs: Option<Arc<LogReport>>,
+    /// The highest `janus.version` that the server with this copy supports.
+    pub max_level: Level,
 }
 
 impl ImageCopy {
     pub fn new(origin: Origin, node: i32, position: Position, image: Arc<ClusterImage>) -> Self {
-        Self { origin, node, position, fingerprint: image.fingerprint.value(), image, logs: None }
+        let fingerprint = image.fingerprint.value();
+        Self { origin, node, position, fingerprint, image, logs: None, max_level: LATEST }
     }
 
     pub fn empty_for_log_recovery(cluster_id: &str) -> Self {
@@ -143,6 +147,7 @@ impl ImageCopy {
             broker_id: if self.origin.is_broker() { self.node } else { -1 },
             position: Some(position_to_wire(self.position)),
             fingerprint: self.fingerprint,
+            max_level: self.max_level.into(),
             records: codec::encode_records(&[]).into(),
             ..Default::default()
         };
@@ -212,6 +217,7 @@ impl ImageCopy {
                 fingerprint: message.fingerprint,
                 image: Arc::new(image),
                 logs: logs.map(Arc::new),
+                max_level: Level::try_from(message.max_level).unwrap_or(FLOOR).max(FLOOR),
             }));
         }
         if bytes == 0 { Ok(None) } else { Err(Status::invalid_argument("the copy is incomplete")) }
