@@ -9,6 +9,7 @@
 
 use security::{AclBinding, AclFilter, HostPattern};
 
+use crate::control::Server;
 use crate::features::{
     FLOOR, FeatureLevels, JANUS_VERSION, LATEST, Level, Levels, RELEASE_0_4, SECURITY,
 };
@@ -31,13 +32,13 @@ pub struct MigrationRequired(pub Level);
 /// Why a server does not join a cluster below the floor, in which an older release still runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "controller {controller} runs an older release at {JANUS_VERSION} {level}, and a rolling \
+    "{server} runs an older release at {JANUS_VERSION} {level}, and a rolling \
      upgrade needs level {FLOOR}. Start the previous programs here again. Then upgrade the cluster \
      to 0.5.0 and run its `janus features finalize`, or stop all servers and follow \"Migrating \
      older data\" in docs/operations/upgrading.md"
 )]
 pub struct OlderReleaseRunning {
-    pub controller: i32,
+    pub server: Server,
     pub level: Level,
 }
 

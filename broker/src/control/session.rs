@@ -10,6 +10,7 @@ use std::time::Duration;
 use grpc::auth::Credentials;
 use grpc::client::ControllerClient;
 use metadata::control::RegisterBroker;
+use metadata::control::Server;
 use metadata::features::{Build, FLOOR};
 use metadata::migration::OlderReleaseRunning;
 use metadata::{BrokerId, Command, ControlError, Record, Uuid, codec};
@@ -242,9 +243,9 @@ impl ControllerSession {
         let reply = tokio::time::timeout(CALL_TIMEOUT, client.describe_quorum(request)).await;
         // Without a response, the first metadata update is checked instead.
         let Ok(Ok(reply)) = reply else { return Ok(()) };
-        let controller = reply.get_ref().answered_by;
+        let server = Server::Controller(reply.get_ref().answered_by);
         let level = reply.get_ref().finalized_level().filter(|it| *it < FLOOR);
-        level.map_or(Ok(()), |level| Err(OlderReleaseRunning { controller, level }))
+        level.map_or(Ok(()), |level| Err(OlderReleaseRunning { server, level }))
     }
 
     /// Registers with the active controller and runs the session until the connection ends.

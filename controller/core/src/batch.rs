@@ -5,7 +5,9 @@ use std::collections::VecDeque;
 
 use tokio::sync::oneshot;
 
+use metadata::Uuid;
 use metadata::codec::{self, BATCH_OVERHEAD_BYTES};
+use metadata::control::Server;
 use metadata::control::{check_command_level, restrict_outcome_to_level};
 use metadata::features::{LATEST, Level};
 use metadata::{
@@ -94,6 +96,11 @@ impl CommandRequest {
     /// even if the caller has disconnected.
     pub fn with_requester(self, requester: String) -> Self {
         Self { requester: Some(requester), ..self }
+    }
+
+    /// The servers and incarnations that the request registers, if its sender lacks `level`.
+    pub(crate) fn registrations_below(&self, level: Level) -> impl Iterator<Item = (Server, Uuid)> {
+        self.commands.iter().filter(move |_| self.sender < level).filter_map(Server::registered_by)
     }
 
     /// Whether a caller expects a response.

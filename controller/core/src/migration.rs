@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use metadata::control::Server;
 use metadata::migration::{MigrationRequired, OlderReleaseRunning};
 use metadata::{ClusterImage, Leadership, TermStart};
 use tokio::sync::watch;
@@ -69,7 +70,8 @@ impl ActiveControllerDriver {
         let mut replies = join_all(probes).await.into_iter().flatten();
         let own = self.options.build.max_level;
         let older = replies.find(|it| from_wire(it.build.clone()).max_level < own)?;
-        Some(OlderReleaseRunning { controller: older.answered_by, level: image.janus_version() })
+        let server = Server::Controller(older.answered_by);
+        Some(OlderReleaseRunning { server, level: image.janus_version() })
     }
 
     async fn handle_below_floor(
@@ -78,6 +80,14 @@ impl ActiveControllerDriver {
         start: TermStart,
         request: CommandRequest,
     ) -> Result<(), StepDownReason> {
+        // A process that is already registered was never stopped, so it still serves clients.
+        let running = request
+            .registrations_below(self.options.build.max_level)
+            .find(|(server, incarnation)| server.incarnation(image) == Some(*incarnation));
+        if let Some((server, _)) = running {
+            let older = OlderReleaseRunning { server, level: image.janus_version() };
+            return Err(StepDownReason::Fatal(older.into()));
+        }
         let queue = &mut VecDeque::from([request]);
         let DecidedBatch { mut commit, mut rest, finished } =
             DecidedBatch::assemble(image, queue, BATCH_COMMANDS_MAX, |image, command| {

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
 use grpc::{DescribeQuorumReply, SubmitReply, SubmitRequest};
+use metadata::control::Server;
 use metadata::features::{Build, FLOOR};
 use metadata::migration::OlderReleaseRunning;
 use metadata::{Command, ControlError, Controller, ControllerId, Leadership, codec};
@@ -91,7 +92,7 @@ impl StandbyRegistrar {
     async fn check_level(&self, leader: ControllerId) -> Option<OlderReleaseRunning> {
         let endpoint = self.peers.other_member_endpoints().remove(&leader)?;
         let level = self.peers.describe_quorum_of(leader, &endpoint).await?.finalized_level()?;
-        (level < FLOOR).then_some(OlderReleaseRunning { controller: leader, level })
+        (level < FLOOR).then_some(OlderReleaseRunning { server: Server::Controller(leader), level })
     }
 
     /// Registers this controller with `leader`, retrying until it is accepted.

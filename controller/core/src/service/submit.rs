@@ -87,7 +87,10 @@ impl ControllerService {
                 ));
             }
         };
-        if let Some((broker, outcome)) = registration.zip(outcomes.first()) {
+        // Before a migration every registration is rejected, through no fault of the broker.
+        if let Some((broker, outcome)) = registration.zip(outcomes.first())
+            && !published.image.needs_migration()
+        {
             self.rejected_brokers.record_registration_outcome(
                 &broker,
                 outcome.as_ref().err(),

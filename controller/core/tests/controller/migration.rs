@@ -1,13 +1,13 @@
 //! A controller whose store is below the lowest supported `janus.version`.
 
 use metadata::contract::broker;
-use metadata::control::UpdateFeatures;
+use metadata::control::{Server, UpdateFeatures};
 use metadata::features::{FLOOR, INITIAL, LATEST, Level};
 use metadata::memory::CommitFailurePoint;
 use metadata::migration::OlderReleaseRunning;
 use metadata::{
     Broker, Cluster, Command, FeatureLevels, Lineage, MetadataStore, ModeRecord, Record,
-    StoreLocation, TermStart, Topic, Uuid,
+    StoreLocation, TermStart, Topic, Uuid, codec,
 };
 
 use crate::identity::{current_seen_metadata, describe_quorum};
@@ -52,6 +52,7 @@ async fn nothing_is_committed_until_the_migration_and_the_cluster_serves_after_i
         let mark = current_seen_metadata(&ensemble).await;
         let told = describe_quorum(&controller, Some((1, &mark))).await.store_conflict.unwrap();
         assert!(told.needs_migration && told.halted, "{told:?}");
+        assert_eq!(describe_quorum(&controller, None).await.rejected_brokers, []);
         assert_eq!(ensemble.store.load().await.unwrap(), before);
 
         broker.try_register().await.unwrap_err();
@@ -111,6 +112,32 @@ async fn a_controller_exits_instead_of_stalling_the_cluster_of_an_older_release(
     let _older = ensemble.start_controller(102).await;
     ensemble.elect(&upgraded);
     let error = upgraded.wait_for_exit().await;
-    assert_eq!(error, OlderReleaseRunning { controller: 102, level: 4 }.to_string());
+    assert_eq!(
+        error,
+        OlderReleaseRunning { server: Server::Controller(102), level: 4 }.to_string()
+    );
+    assert_eq!(ensemble.store.load().await.unwrap(), before);
+}
+
+#[tokio::test]
+async fn the_only_controller_exits_if_an_older_broker_was_never_stopped() {
+    let ensemble = stored_at(4, &[]).await;
+    let before = ensemble.store.load().await.unwrap();
+    let controller = ensemble.start_controller(101).await;
+    ensemble.elect(&controller);
+    let mut older = controller.new_broker(1).await;
+    older.try_register().await.unwrap_err();
+    older.incarnation = before.1.brokers[&1].incarnation;
+    let request = grpc::SubmitRequest {
+        cluster_id: CLUSTER.into(),
+        commands: vec![
+            codec::encode_command(&Command::RegisterBroker(older.registration())).into(),
+        ],
+        build: Some(grpc::Build { id: "older".into(), max_level: 4 }),
+        ..Default::default()
+    };
+    drop(older.client.submit(request).await);
+    let error = controller.wait_for_exit().await;
+    assert_eq!(error, OlderReleaseRunning { server: Server::Broker(1), level: 4 }.to_string());
     assert_eq!(ensemble.store.load().await.unwrap(), before);
 }
