@@ -9,7 +9,6 @@
 
 use security::{AclBinding, AclFilter, HostPattern};
 
-use crate::control::Server;
 use crate::features::{
     FLOOR, FeatureLevels, JANUS_VERSION, LATEST, Level, Levels, RELEASE_0_4, SECURITY,
 };
@@ -28,19 +27,6 @@ const MAINTENANCE: &str = "janus.healing.maintenance";
      features finalize`. Until then no broker serves, and the previous programs can return"
 )]
 pub struct MigrationRequired(pub Level);
-
-/// Why a server does not join a cluster below the floor, in which an older release still runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{server} runs an older release at {JANUS_VERSION} {level}, and a rolling \
-     upgrade needs level {FLOOR}. Start the previous programs here again. Then upgrade the cluster \
-     to 0.5.0 and run its `janus features finalize`, or stop all servers and follow \"Migrating \
-     older data\" in docs/operations/upgrading.md"
-)]
-pub struct OlderReleaseRunning {
-    pub server: Server,
-    pub level: Level,
-}
 
 impl ClusterImage {
     /// Whether this is the metadata of a cluster below the floor. A store that is still being

@@ -10,8 +10,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use metadata::control::Server;
-use metadata::migration::{MigrationRequired, OlderReleaseRunning};
+use metadata::control::{OlderReleaseRunning, Server};
+use metadata::migration::MigrationRequired;
 use metadata::{ClusterImage, Leadership, TermStart};
 use tokio::sync::watch;
 use tracing::warn;

@@ -9,9 +9,8 @@ use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
 use grpc::{DescribeQuorumReply, SubmitReply, SubmitRequest};
-use metadata::control::Server;
+use metadata::control::{OlderReleaseRunning, Server};
 use metadata::features::{Build, FLOOR};
-use metadata::migration::OlderReleaseRunning;
 use metadata::{Command, ControlError, Controller, ControllerId, Leadership, codec};
 
 use crate::features;

@@ -85,6 +85,19 @@ impl fmt::Display for Server {
     }
 }
 
+/// Why a server does not join a cluster below the floor, in which an older release still runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{server} runs an older release at {JANUS_VERSION} {level}, and a rolling \
+     upgrade needs level {FLOOR}. Start the previous programs here again. Then upgrade the cluster \
+     to 0.5.0 and run its `janus features finalize`, or stop all servers and follow \"Migrating \
+     older data\" in docs/operations/upgrading.md"
+)]
+pub struct OlderReleaseRunning {
+    pub server: Server,
+    pub level: Level,
+}
+
 /// A running server's report of the highest `janus.version` feature level that it supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SupportedLevelReport {

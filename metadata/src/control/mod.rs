@@ -36,7 +36,8 @@ use uuid::Uuid;
 
 pub use self::access::{AlterClientQuota, validate_new_acl};
 pub use self::features::{
-    Server, SupportedLevelReport, UpdateFeatures, check_command_level, restrict_outcome_to_level,
+    OlderReleaseRunning, Server, SupportedLevelReport, UpdateFeatures, check_command_level,
+    restrict_outcome_to_level,
 };
 pub use self::mirror::{MirrorChange, MirrorCommand, check_mirror_name};
 pub use self::precondition::check_disruption;

@@ -1,10 +1,9 @@
 //! A controller whose store is below the lowest supported `janus.version`.
 
 use metadata::contract::broker;
-use metadata::control::{Server, UpdateFeatures};
+use metadata::control::{OlderReleaseRunning, Server, UpdateFeatures};
 use metadata::features::{FLOOR, INITIAL, LATEST, Level};
 use metadata::memory::CommitFailurePoint;
-use metadata::migration::OlderReleaseRunning;
 use metadata::{
     Broker, Cluster, Command, FeatureLevels, Lineage, MetadataStore, ModeRecord, Record,
     StoreLocation, TermStart, Topic, Uuid, codec,
