@@ -156,7 +156,7 @@ fn soak_a_mode_switch_of_the_previous_release_is_aborted_before_the_migration() 
         cluster.janus_of_release(&old, "pause broker 3").run_successfully();
         let switch = cluster.janus_of_release(&old, "mode switch --to zookeeper").start();
         eventually("the switch waits", || {
-            let status = cluster.janus_of_release(&old, "mode status").run();
+            let status = cluster.janus_of_release(&old, "mode status -o json").run();
             (status.stdout + &status.stderr).contains("broker 3 must reach").then_some(())
         });
         drop(switch);
