@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use mutants::RecoveryPath;
-use partition_log::{DiskSpace, FileSystem, Host, StorageError, reserve};
+use partition_log::{DiskSpace, Host, StorageError, reserve};
 use tokio::sync::watch;
 
 use super::budget::{LogCopyPurpose, SpaceBudget};
@@ -81,9 +81,8 @@ impl DiskHealth {
         Self { directories, host, reserved_bytes, status, is_healthy: AtomicBool::new(true) }
     }
 
-    /// For each log directory, its file system if that can be synced as a whole.
-    pub fn open_file_systems(&self) -> impl Iterator<Item = Option<FileSystem>> {
-        self.directories.iter().map(|it| FileSystem::open(self.host, it))
+    pub fn directory_count(&self) -> usize {
+        self.directories.len()
     }
 
     pub fn subscribe(&self) -> watch::Receiver<DiskStatus> {

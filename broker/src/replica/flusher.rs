@@ -1,31 +1,23 @@
 //! Group commit: schedules every sync of the logs, on threads that serve no client.
 //!
-//! A log directory syncs in rounds. A round of many logs syncs their file system once, if that is
-//! known to be safe ([`FileSystem`]). Otherwise each log is a round of its own, and several run in
-//! parallel. A partition is queued at most once, and one sync covers everything that was appended
-//! before it began. So the queue is bounded by the number of partitions, and a slower disk gets larger
-//! syncs instead of more.
+//! Each thread syncs one log at a time. It syncs the log's own files and never the whole file system,
+//! which would wait for the writes of other programs and report their errors. A partition is queued
+//! at most once, and one sync covers everything that was appended before it began. So the queue is
+//! bounded by the number of partitions, and a slower disk gets larger syncs instead of more.
 
-mod queue;
-
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use config::{DynamicSettings, setting};
-use mutants::RecoveryPath;
-use partition_log::FileSystem;
 use util::locks;
 
-use self::queue::{FlushQueue, Round};
 use super::Partition;
-use super::partition::PlannedFlush;
 use crate::blocking;
-use crate::clock::monotonic_ms;
 
 /// The scheduler of one log directory.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Flusher {
-    file_system: Option<FileSystem>,
     state: Mutex<FlusherState>,
 }
 
@@ -33,7 +25,7 @@ pub struct Flusher {
 struct FlusherState {
     queue: FlushQueue<Arc<Partition>>,
     threads: usize,
-    /// Whether one of the `threads` has yet to take its first round.
+    /// Whether one of the `threads` has yet to take its first job.
     is_starting: bool,
     /// The maximum number of flush threads (`num.io.threads`).
     threads_max: usize,
@@ -42,10 +34,6 @@ struct FlusherState {
 }
 
 impl Flusher {
-    pub(super) fn new(file_system: Option<FileSystem>) -> Self {
-        Self { file_system, state: Mutex::default() }
-    }
-
     pub(super) fn configure(&self, settings: &DynamicSettings) {
         let mut state = self.lock();
         state.threads_max = settings.get(setting!("num.io.threads")).unsigned_abs() as usize;
@@ -69,89 +57,114 @@ impl Flusher {
 
     fn enqueue(self: &Arc<Self>, partition: Arc<Partition>) {
         let mut state = self.lock();
-        state.queue.push_awaited(partition);
+        state.queue.awaited.push_back(partition);
         self.add_thread_if_needed(&mut state);
     }
 
     /// Replaces the list of the logs that rest, and get a full flush when there is time.
     pub(super) fn set_resting(self: &Arc<Self>, partitions: Vec<Arc<Partition>>) {
         let mut state = self.lock();
-        state.queue.set_resting(partitions);
+        state.queue.resting = partitions.into();
         self.add_thread_if_needed(&mut state);
     }
 
     fn add_thread_if_needed(self: &Arc<Self>, state: &mut FlusherState) {
-        if state.queue.has_round() && !state.is_starting && state.threads < state.threads_max.max(1)
-        {
+        if state.queue.has_job() && !state.is_starting && state.threads < state.threads_max.max(1) {
             (state.threads, state.is_starting) = (state.threads + 1, true);
             let this = self.clone();
-            // The task runs when the current one has paused, so that a request for many partitions
-            // gets one round.
-            tokio::spawn(async { blocking::run_on_flush_thread(this.run_rounds()) });
+            // The task runs when the current one has paused, so that the requests that a connection
+            // has already received share one sync.
+            tokio::spawn(async { blocking::run_on_flush_thread(this.run_jobs()) });
         }
     }
 
-    async fn run_rounds(self: Arc<Self>) {
+    async fn run_jobs(self: Arc<Self>) {
         let mut finished = None;
-        while let Some(round) = self.next_round_or_retire_thread(finished) {
-            self.run_round(&round).await;
-            finished = Some(round);
+        while let Some(job) = self.next_job_or_retire_thread(finished) {
+            match &job {
+                Job::Awaited(partition) => partition.run_requested_flush().await,
+                Job::Resting(partition) => partition.run_resting_flush().await,
+            }
+            finished = Some(job);
         }
     }
 
     /// Returns `None` if the calling flush thread must exit.
-    fn next_round_or_retire_thread(
+    fn next_job_or_retire_thread(
         self: &Arc<Self>,
-        finished: Option<Round<Arc<Partition>>>,
-    ) -> Option<Round<Arc<Partition>>> {
+        finished: Option<Job<Arc<Partition>>>,
+    ) -> Option<Job<Arc<Partition>>> {
         let mut state = self.lock();
         match &finished {
-            Some(round) => state.queue.on_finished(round),
+            Some(job) => state.queue.on_finished(job),
             None => state.is_starting = false,
         }
-        let logs_min = self.file_system.as_ref().map(FileSystem::logs_per_sync_min);
         let is_needed = state.threads <= state.threads_max.max(1);
-        let next = is_needed.then(|| state.queue.next_round(logs_min, monotonic_ms())).flatten();
+        let next = is_needed.then(|| state.queue.next_job()).flatten();
         state.threads -= usize::from(next.is_none());
         self.add_thread_if_needed(&mut state);
         next
     }
 
-    async fn run_round(&self, round: &Round<Arc<Partition>>) {
-        let awaited = round.awaited.iter().map(|it| (it, true));
-        let mut members = Vec::from_iter(awaited.chain(round.resting.iter().map(|it| (it, false))));
-        // Rounds of two log directories may both have a partition that has just moved.
-        members.sort_by_key(|(it, _)| (it.topic_id, it.id.partition));
-        let file_system = self.file_system.as_ref().filter(|_| members.len() > 1);
-        let mut flushes: Vec<PlannedFlush<'_>> = Vec::with_capacity(members.len());
-        for (partition, is_awaited) in members {
-            let planned = match is_awaited {
-                true => Some(partition.plan_requested_flush().await),
-                false => partition.plan_resting_flush().await,
-            };
-            let Some(mut flush) = planned else { continue };
-            if file_system.is_some() {
-                flush.close_files();
-            }
-            flushes.push(flush);
-        }
-        blocking::yield_between_steps().await;
-        let synced = file_system.filter(|_| flushes.iter().any(PlannedFlush::has_work));
-        let outcome = match synced {
-            Some(it) => {
-                it.sync().inspect(|()| mutants::mark_reached(RecoveryPath::FileSystemSynced))
-            }
-            None => self.file_system.as_ref().map_or(Ok(()), FileSystem::check),
-        };
-        match outcome.map_err(Arc::new) {
-            Ok(()) => flushes.iter_mut().for_each(|it| it.execute(synced)),
-            Err(error) => flushes.iter_mut().for_each(|it| it.fail(error.clone())),
-        }
-        blocking::yield_between_steps().await;
-        flushes.into_iter().for_each(|it| _ = it.finish());
-    }
-
     fn lock(&self) -> MutexGuard<'_, FlusherState> {
         locks::strict::lock(&self.state)
+    }
+}
+
+/// The sync of one log.
+#[derive(Debug, PartialEq)]
+enum Job<T> {
+    Awaited(T),
+    Resting(T),
+}
+
+#[derive(Debug)]
+struct FlushQueue<T> {
+    awaited: VecDeque<T>,
+    resting: VecDeque<T>,
+    /// Resting logs get one thread, which leaves the others free for acknowledgements.
+    has_resting_job: bool,
+}
+
+impl<T> Default for FlushQueue<T> {
+    fn default() -> Self {
+        Self { awaited: VecDeque::new(), resting: VecDeque::new(), has_resting_job: false }
+    }
+}
+
+impl<T> FlushQueue<T> {
+    fn has_job(&self) -> bool {
+        !self.awaited.is_empty() || !self.has_resting_job && !self.resting.is_empty()
+    }
+
+    fn next_job(&mut self) -> Option<Job<T>> {
+        if let Some(log) = self.awaited.pop_front() {
+            return Some(Job::Awaited(log));
+        }
+        let log = self.resting.pop_front_if(|_| !self.has_resting_job)?;
+        self.has_resting_job = true;
+        Some(Job::Resting(log))
+    }
+
+    fn on_finished(&mut self, job: &Job<T>) {
+        self.has_resting_job &= !matches!(job, Job::Resting(_));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn awaited_logs_sync_first_and_in_parallel_and_resting_ones_take_one_thread() {
+        let mut queue =
+            FlushQueue { awaited: [1, 2].into(), resting: [3, 4].into(), has_resting_job: false };
+        let jobs = Vec::from_iter(std::iter::from_fn(|| queue.next_job()));
+        assert_eq!(jobs, [Job::Awaited(1), Job::Awaited(2), Job::Resting(3)]);
+        queue.on_finished(&jobs[0]);
+        assert!(!queue.has_job());
+        queue.on_finished(&jobs[2]);
+        assert!(queue.has_job());
+        assert_eq!(queue.next_job(), Some(Job::Resting(4)));
     }
 }

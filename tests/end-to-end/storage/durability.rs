@@ -18,6 +18,11 @@ fn run_python_scenario(modes: &[Mode], scenario: &str) {
     }
 }
 
+#[test]
+fn as_root_the_write_errors_of_another_program_do_not_stop_a_broker() {
+    run_python_scenario(&[Mode::Raft], "write_errors_of_another_program");
+}
+
 /// Defines a test per row, which runs the row's scenarios in each of the modes.
 macro_rules! scenarios {
     (in $modes:expr; $($test:ident: $($scenario:literal),+;)+) => {
@@ -86,8 +91,8 @@ scenarios! {
 
 scenarios! {
     in [Mode::Raft];
-    soak_as_root_many_logs_share_few_syncs: "syncs_per_record";
-    soak_as_root_a_sync_of_the_file_system_reports_a_failed_disk:
+    soak_as_root_a_batch_costs_one_sync_on_each_replica: "syncs_per_batch";
+    soak_as_root_a_failed_disk_acknowledges_nothing_that_it_lacks:
         "write_error_on_ext4", "write_error_on_xfs", "shutdown_of_ext4", "shutdown_of_xfs";
     soak_a_leader_with_one_follower_blocks_no_election: "leader_with_one_follower";
     soak_a_standby_with_an_older_disk_catches_up: "standby_with_older_disk";

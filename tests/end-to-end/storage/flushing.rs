@@ -15,10 +15,12 @@ use crate::storage::disks::start_on_faulty_disk;
 fn a_slow_sync_delays_only_the_acknowledgements_of_its_partition() {
     with_cluster_in(Mode::Raft, &["num.network.threads=1"], |cluster| {
         let options = "--partitions 1 --replication-factor 1 --config retention.ms=-1";
-        cluster.janus_json(&format!("topics create synced {options} --config flush.messages=1"));
+        cluster.janus_json(&format!("topics create synced {options}"));
         let broker = cluster.wait_for_leader("synced", 0);
         let neighbour = (0..50).map(|number| format!("other-{number}")).find(|topic| {
-            cluster.janus_json(&format!("topics create {topic} {options}"));
+            cluster.janus_json(&format!(
+                "topics create {topic} {options} --config flush.messages=1000"
+            ));
             cluster.wait_for_leader(topic, 0) == broker
         });
         let neighbour = neighbour.unwrap();

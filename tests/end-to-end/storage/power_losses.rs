@@ -31,7 +31,9 @@ const WRITES_PER_TRANSACTION: usize = 6;
 const TOMBSTONE_RETENTION: Duration = Duration::from_secs(2);
 /// The injected disk fault: slow syncs, which leave rolled segments unsynced for longer.
 const DISK_FAULT: &str = "slow-sync 10";
-const SETTINGS: [&str; 7] = [
+const SETTINGS: [&str; 8] = [
+    // Otherwise a power loss would find almost nothing to discard.
+    "log.flush.interval.messages=9223372036854775807",
     "log.cleaner.backoff.ms=100",
     "log.cleaner.dedupe.buffer.size=1048576",
     "log.cleaner.min.cleanable.ratio=0.01",

@@ -12,6 +12,8 @@ NO_CHECKPOINTS = [
     "log.flush.offset.checkpoint.interval.ms=3600000",
     "log.flush.start.offset.checkpoint.interval.ms=3600000",
 ]
+# Kafka's default, with which a power loss can take acknowledged records.
+UNSYNCED = f"log.flush.interval.messages={2**63 - 1}"
 # Base offset, length, attributes and record count.
 HEADER = struct.Struct(">qi9xh34xi")
 LOG_OVERHEAD, MAGIC_POSITION, CONTROL = 12, 16, 0x20
@@ -67,7 +69,7 @@ def invert_byte(batch: Batch, index: int) -> None:
     with batch.segment.open("r+b") as file:
         file.seek(batch.position + index)
         file.write(bytes([batch.data[index] ^ 0xFF]))
-        # A disk changes no cached page, and a broker may rely on that.
+        # A disk changes no cached page.
         file.flush()
         os.fsync(file)
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)

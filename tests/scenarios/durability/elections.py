@@ -6,7 +6,7 @@ import subprocess
 
 from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
 from corruption import stores, write_small
-from disks import NO_CHECKPOINTS, batches, lose_segment_end, mount, unmount
+from disks import NO_CHECKPOINTS, UNSYNCED, batches, lose_segment_end, mount, unmount
 from harness.waiting import within
 
 ALL = [1, 2, 3]
@@ -88,7 +88,7 @@ def second_disk_loss(cluster: SinglePartitionCluster) -> None:
 
 def last_known_elr(cluster: SinglePartitionCluster) -> None:
     """After one power loss and several crashes, only a broker that is down has all of a committed transaction."""
-    cluster.up(3, *NO_CHECKPOINTS)
+    cluster.up(3, UNSYNCED, *NO_CHECKPOINTS)
     topics = ["a", "b"]
 
     def wait_for_isrs(isr: list[int]) -> None:
@@ -133,7 +133,7 @@ def last_known_elr(cluster: SinglePartitionCluster) -> None:
 
 def deposed_leader(cluster: SinglePartitionCluster) -> None:
     """The third leader commits a record of the first, and appends none. The second has the highest epoch."""
-    cluster.up(3, *NO_CHECKPOINTS)
+    cluster.up(3, UNSYNCED, *NO_CHECKPOINTS)
     cluster.create("orders", ALL, "min.insync.replicas=2", "flush.messages=1")
     cluster.write("orders", ["first"])
     cluster.janus("pause broker 2")

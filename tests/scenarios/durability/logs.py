@@ -1,14 +1,14 @@
 """A replica whose log is incomplete, outdated or corrupt must not change what consumers read."""
 
 from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
-from disks import NO_CHECKPOINTS, batches, corrupt, lose_segment_end
+from disks import NO_CHECKPOINTS, UNSYNCED, batches, corrupt, lose_segment_end
 
 ALL = [1, 2, 3]
 
 
 def start_with_compacted_topic(cluster: SinglePartitionCluster) -> None:
     # The cleaner would flush the sealed segment.
-    cluster.up(3, "log.cleaner.enable=false", *NO_CHECKPOINTS)
+    cluster.up(3, "log.cleaner.enable=false", UNSYNCED, *NO_CHECKPOINTS)
     cluster.create("prices", ALL, "cleanup.policy=compact", "segment.bytes=1048576", "min.insync.replicas=2")
 
 
@@ -117,7 +117,7 @@ def corrupt_replicas(cluster: SinglePartitionCluster) -> None:
 
 def corrupt_unflushed_replicas(cluster: SinglePartitionCluster) -> None:
     """All brokers crash, and each has another corrupt batch above its recovery point."""
-    cluster.up(3, *NO_CHECKPOINTS)
+    cluster.up(3, UNSYNCED, *NO_CHECKPOINTS)
     cluster.create("orders", ALL, "min.insync.replicas=2")
     cluster.write("orders", numbered(100))
     cluster.janus("kill all")

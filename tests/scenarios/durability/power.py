@@ -13,7 +13,7 @@ from pathlib import Path
 from confluent_kafka import KafkaError, Message
 
 from cluster import SinglePartitionCluster, eventually, numbered, value_of
-from disks import NO_CHECKPOINTS, batches, corrupt
+from disks import NO_CHECKPOINTS, UNSYNCED, batches, corrupt
 from filesystems import MIB, Disk, start_on_disks
 from harness.programs import attempt, binary
 from harness.waiting import within
@@ -67,7 +67,7 @@ def restore_power(cluster: SinglePartitionCluster, disks: dict[int, Disk]) -> No
 def lose_power_in_turn(cluster: SinglePartitionCluster, verb: str, times: list[float], *settings: str) -> list[str]:
     """Returns the acknowledged keys that are lost. A paused broker goes silent, as without power.
     A killed one leaves the ISR at once, as with a very short session timeout."""
-    disks = start_on_disks(cluster, 3, "ext4", 256 * MIB, *settings)
+    disks = start_on_disks(cluster, 3, "ext4", 256 * MIB, UNSYNCED, *settings)
     cluster.create("orders", ALL, "min.insync.replicas=2")
     os.sync()
     with load(cluster) as acknowledged:
@@ -108,7 +108,7 @@ def staggered_power_loss_without_flushes(cluster: SinglePartitionCluster) -> Non
 def remounted_disk(cluster: SinglePartitionCluster) -> None:
     """A disk drops out with its unsynced writes, and returns without a reboot. The other copy is on a broker
     that is down."""
-    disks = start_on_disks(cluster, 2, "ext4", 128 * MIB, SHORT_RECOVERY_TIMEOUT)
+    disks = start_on_disks(cluster, 2, "ext4", 128 * MIB, UNSYNCED, SHORT_RECOVERY_TIMEOUT)
     cluster.create("orders", [1, 2], "min.insync.replicas=2")
     keys = numbered(20)
     cluster.write("orders", keys[:10])
@@ -128,7 +128,7 @@ def remounted_disk(cluster: SinglePartitionCluster) -> None:
 
 def leader_boots_late(cluster: SinglePartitionCluster) -> None:
     """A follower loses power, and two seconds later every other server. The leader returns last."""
-    disks = start_on_disks(cluster, 3, "ext4", 256 * MIB, SHORT_RECOVERY_TIMEOUT, *SHORT_SESSIONS)
+    disks = start_on_disks(cluster, 3, "ext4", 256 * MIB, UNSYNCED, SHORT_RECOVERY_TIMEOUT, *SHORT_SESSIONS)
     cluster.create("orders", [3, 2, 1], "min.insync.replicas=2")
     os.sync()
     with load(cluster) as acknowledged:
@@ -193,7 +193,7 @@ def start_with_older_statx(cluster: SinglePartitionCluster, broker: int, answer:
 
 def remounted_disk_on_older_kernel(cluster: SinglePartitionCluster) -> None:
     """Like `remounted_disk`, but on btrfs, and the new mount gets the id of the old one, as before Linux 6.8."""
-    settings = SHORT_RECOVERY_TIMEOUT, "janus.log.flush.at.min.isr=false"
+    settings = UNSYNCED, SHORT_RECOVERY_TIMEOUT, "janus.log.flush.at.min.isr=false"
     disk = start_on_disks(cluster, 2, "btrfs", 128 * MIB, *settings)[1]
     answer = ctypes.create_string_buffer(STATX_BYTES)
     assert ctypes.CDLL(None).statx(AT_FDCWD, bytes(disk.log_dir), 0, STATX_MASK_BEFORE_6_8, answer) == 0

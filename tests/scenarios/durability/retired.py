@@ -10,7 +10,7 @@ from confluent_kafka import OFFSET_END, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
 from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
-from disks import batches
+from disks import UNSYNCED, batches
 from filesystems import MIB, start_on_disks
 from harness.programs import binary
 from harness.waiting import within
@@ -125,7 +125,7 @@ def spare_logs_on_a_small_disk(cluster: SinglePartitionCluster) -> None:
 
 def last_copy_on_a_small_disk(cluster: SinglePartitionCluster) -> None:
     """Only the leader has synced when the power fails, and the election is configured not to wait for it."""
-    settings = "janus.unclean.recovery.timeout.ms=0", "janus.log.rest.ms=3600000", *SHORT_SESSIONS
+    settings = "janus.unclean.recovery.timeout.ms=0", "janus.log.rest.ms=3600000", UNSYNCED, *SHORT_SESSIONS
     disks = start_on_disks(cluster, 3, "ext4", 128 * MIB, *settings)
     cluster.create("orders", [3, 2, 1], "min.insync.replicas=2", "retention.ms=-1")
     cluster.write("orders", ["first"])

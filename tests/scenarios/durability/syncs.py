@@ -1,8 +1,10 @@
-"""A log directory syncs its logs together, and acknowledges nothing that such a sync has missed. Needs root."""
+"""A broker syncs only its own files, and acknowledges nothing that a sync has missed. Needs root."""
 
 import collections
 import contextlib
+import fcntl
 import json
+import mmap
 import os
 import signal
 import socket
@@ -16,7 +18,7 @@ from confluent_kafka.admin import NewTopic
 
 from cluster import TIMEOUT, SinglePartitionCluster, eventually
 from corruption import write_small
-from disks import batches, recovery_point
+from disks import batches
 from filesystems import MIB, Disk, start_on_disks
 from harness.programs import attempt, run
 
@@ -27,16 +29,17 @@ PRODUCE, PRODUCE_VERSION, ACKS_ALL, PRODUCE_TIMEOUT_MS = 0, 3, -1, 10_000
 # The index, the error, the base offset and the time of the append.
 PARTITION_RESPONSE = struct.Struct(">ihqq")
 DISK_BYTES = 320 * MIB
+FIBMAP = 1
 
 
 class WideProducer:
     """Sends broker 1 a batch for every partition in one request, which librdkafka does not do."""
 
-    def __init__(self, cluster: SinglePartitionCluster) -> None:
+    def __init__(self, cluster: SinglePartitionCluster, replicas: list[int] = ALL) -> None:
         cluster.create("orders", [1])
         write_small(cluster, "sample", "all")
         self.batch = batches(cluster.log(1, "orders"))[0].data
-        new = NewTopic("wide", PARTITIONS, replica_assignment=[ALL] * PARTITIONS, config={"min.insync.replicas": "2"})
+        new = NewTopic("wide", PARTITIONS, replica_assignment=[replicas] * PARTITIONS)
         cluster.admin.create_topics([new], request_timeout=TIMEOUT)["wide"].result()
         cluster.wait_until_healthy()
         host, port = cluster.address(1).rsplit(":", 1)
@@ -81,7 +84,6 @@ def counting_syncs(cluster: SinglePartitionCluster, brokers: list[int]) -> Itera
 
 
 def stop_third_broker(cluster: SinglePartitionCluster, producer: WideProducer) -> None:
-    """From then on, the others sync every batch before they acknowledge it."""
     cluster.janus("stop broker 3")
 
     def is_minimal() -> bool:
@@ -91,25 +93,14 @@ def stop_third_broker(cluster: SinglePartitionCluster, producer: WideProducer) -
     eventually("every partition accepts writes", producer.send)
 
 
-def syncs_per_record(cluster: SinglePartitionCluster) -> None:
+def syncs_per_batch(cluster: SinglePartitionCluster) -> None:
     start_on_disks(cluster, 3, "ext4", DISK_BYTES)
-    producer = WideProducer(cluster)
-
-    def are_flushed() -> bool:
-        logs = ((cluster.log_dir(it), index, offset) for it in ALL for index, offset in producer.acknowledged.items())
-        return all(recovery_point(directory / f"wide-{index}") > offset for directory, index, offset in logs)
-
-    eventually("the first records are flushed", are_flushed, interval=1)
-    with counting_syncs(cluster, ALL) as quiet:
-        assert producer.send()
-        eventually("the resting logs are flushed", are_flushed, interval=1)
-    stop_third_broker(cluster, producer)
-    rounds = 100
-    with counting_syncs(cluster, [1, 2]) as busy:
+    producer, rounds = WideProducer(cluster), 50
+    with counting_syncs(cluster, ALL) as counts:
         assert all(producer.send() for _ in range(rounds))
-    per_record, per_batch = quiet.total() / PARTITIONS, busy.total() / (rounds * PARTITIONS)
-    print(f"  {per_record:.2f} syncs per quiet record, {per_batch:.3f} per batch with a broker down: {quiet}, {busy}")
-    assert 0 < per_record <= 0.3 and 0 < per_batch <= 0.2
+    per_batch = counts.total() / (rounds * PARTITIONS * len(ALL))
+    print(f"  {per_batch:.3f} syncs per batch and replica: {counts}")
+    assert 1 <= per_batch <= 1.2 and not counts["syncfs"]
 
 
 def move_to_thin_volume(disk: Disk, cluster: SinglePartitionCluster) -> Path:
@@ -125,21 +116,56 @@ def move_to_thin_volume(disk: Disk, cluster: SinglePartitionCluster) -> Path:
     return pool
 
 
+def write_errors_of_another_program(cluster: SinglePartitionCluster) -> None:
+    """The disk cannot write another program's file, before the broker starts and while it runs."""
+    disk = start_on_disks(cluster, 1, "ext4", 64 * MIB, "log.flush.interval.messages=1")[1]
+    cluster.janus("stop broker 1")
+    pool = move_to_thin_volume(disk, cluster)
+    run("fallocate", "--length", str(disk.image.stat().st_size), disk.image)
+    other, content = disk.log_dir / "other", b"x" * 4 * mmap.PAGESIZE
+    with other.open("wb", buffering=0) as file:
+        file.write(content)
+        os.fsync(file)
+        (number,) = struct.unpack("i", fcntl.ioctl(file, FIBMAP, struct.pack("i", 0)))
+    position = number * os.statvfs(other).f_bsize
+    run("fallocate", "--punch-hole", "--offset", str(position), "--length", str(len(content)), disk.image)
+    exhaust(pool)
+
+    def fail_to_write() -> None:
+        with other.open("r+b", buffering=0) as file:
+            file.write(content)
+            try:
+                os.fsync(file)
+            except OSError:
+                return
+        raise AssertionError("the other program has no write error")
+
+    fail_to_write()
+    cluster.janus("start broker 1")
+    producer = WideProducer(cluster, [1])
+    for _ in range(5):
+        fail_to_write()
+        assert producer.send(), "the broker has rejected a batch"
+    cluster.wait_until_healthy()
+
+
+def exhaust(pool: Path) -> None:
+    used = os.statvfs(pool)
+    run("mount", "-o", f"remount,size={(used.f_blocks - used.f_bfree) * used.f_frsize}", pool)
+
+
 def fail_under_load(cluster: SinglePartitionCluster, file_system: str, has_write_errors: bool) -> None:
-    """The disk of the only follower fails while it syncs its whole file system for every request."""
+    """The disk of the only follower fails while it syncs many logs for every request."""
     disk = start_on_disks(cluster, 3, file_system, DISK_BYTES)[2]
     cluster.janus("stop broker 2")
     pool = move_to_thin_volume(disk, cluster)
     cluster.janus("start broker 2")
     producer = WideProducer(cluster)
     stop_third_broker(cluster, producer)
-    with counting_syncs(cluster, [2]) as counts:
-        assert all(producer.send() for _ in range(10))
-    assert counts["syncfs"] >= 10, f"the follower does not sync its file system: {counts}"
+    assert all(producer.send() for _ in range(10))
 
     if has_write_errors:
-        used = os.statvfs(pool)
-        run("mount", "-o", f"remount,size={(used.f_blocks - used.f_bfree) * used.f_frsize}", pool)
+        exhaust(pool)
     else:
         disk.cut_power()
     deadline = time.monotonic() + TIMEOUT

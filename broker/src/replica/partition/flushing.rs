@@ -5,11 +5,10 @@
 //! and a follower does not report its log end offset. Followers fetch during the leader's sync, so
 //! the syncs of all replicas overlap.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use mutants::Mutant;
-use partition_log::{FileSystem, FlushPlan, HighWatermarkSlot, Log, SlotSync, StorageError};
+use partition_log::{FlushPlan, HighWatermarkSlot, Log, SlotSync, StorageError};
 use tokio::sync::MutexGuard;
 
 use super::Partition;
@@ -54,52 +53,33 @@ impl State {
 }
 
 /// A sync of one log between its planning and its end. The log's files keep their paths meanwhile.
-pub(crate) struct PlannedFlush<'a> {
+struct PlannedFlush<'a> {
     partition: &'a Arc<Partition>,
     _syncing: MutexGuard<'a, ()>,
     /// Whether it is the one that [`State::is_flush_requested`] refers to.
     is_requested: bool,
-    directory: PathBuf,
     /// `None` if planning has failed.
     plan: Option<Option<FlushPlan>>,
     slot: Option<SlotSync>,
-    error: Option<Arc<StorageError>>,
 }
 
 impl PlannedFlush<'_> {
-    pub(crate) fn has_work(&self) -> bool {
-        matches!(self.plan, Some(Some(_))) || self.slot.is_some()
-    }
-
-    pub(crate) fn close_files(&mut self) {
-        self.plan.iter_mut().flatten().for_each(FlushPlan::close_files);
-    }
-
-    /// Syncs the files, unless they are on `synced`, which was synced after the planning. Blocks.
-    pub(crate) fn execute(&mut self, synced: Option<&FileSystem>) {
-        let Some(plan) = &self.plan else { return };
-        let is_covered = |it: &FileSystem| match plan {
-            Some(_) => it.contains(&self.directory),
-            None => it.contains_slot_of(&self.directory),
-        };
-        if !self.has_work() || synced.is_some_and(is_covered) {
-            return;
-        }
-        let synced = plan.as_ref().map_or(Ok(()), FlushPlan::execute);
-        let synced = synced.and_then(|()| self.slot.as_ref().map_or(Ok(()), SlotSync::execute));
-        self.error = synced.err().map(Arc::new);
-    }
-
-    /// Takes the place of [`Self::execute`] if the log's file system could not be synced.
-    pub(crate) fn fail(&mut self, error: Arc<StorageError>) {
-        self.error = Some(error);
+    /// Syncs the files, and returns whether that has succeeded. Blocks.
+    async fn execute(self) -> bool {
+        blocking::yield_between_steps().await;
+        let synced = self.plan.as_ref().map_or(Ok(()), |plan| {
+            plan.as_ref().map_or(Ok(()), FlushPlan::execute)?;
+            self.slot.as_ref().map_or(Ok(()), SlotSync::execute)
+        });
+        blocking::yield_between_steps().await;
+        self.finish(synced.err().as_ref())
     }
 
     /// Releases the acknowledgements that the sync covers, and queues another sync if records that
     /// were appended meanwhile need it. After an error, reports it and returns false. The next append
     /// or the periodic maintenance task then retries.
-    pub(crate) fn finish(self) -> bool {
-        let Self { partition, plan, slot, error, .. } = &self;
+    fn finish(self, error: Option<&StorageError>) -> bool {
+        let Self { partition, plan, slot, .. } = &self;
         let (mut state, disks) = (partition.lock_and_clear_idle(), &partition.disks);
         state.is_flush_requested &= !self.is_requested;
         let Some(plan) = plan else { return false };
@@ -178,23 +158,22 @@ impl Partition {
         }
     }
 
-    /// Plans the sync that [`Self::request_flush_if_due`] has queued.
-    pub(crate) async fn plan_requested_flush(self: &Arc<Self>) -> PlannedFlush<'_> {
+    /// Runs the sync that [`Self::request_flush_if_due`] has queued. Blocks like [`Self::flush`].
+    pub(crate) async fn run_requested_flush(self: &Arc<Self>) {
         let must_flush_all = std::mem::take(&mut self.lock_keeping_idle().must_flush_all);
         let planned = self.plan_flush(|log| match must_flush_all || log.reached_flush_messages() {
             true => log.plan_flush(log.log_end_offset()),
             false => log.plan_flush(log.active_base_offset()),
         });
-        PlannedFlush { is_requested: true, ..planned.await }
+        PlannedFlush { is_requested: true, ..planned.await }.execute().await;
     }
 
-    /// Plans the full flush of a resting log. `None` if another sync is queued, because one round
-    /// cannot hold two plans of a log.
-    pub(crate) async fn plan_resting_flush(self: &Arc<Self>) -> Option<PlannedFlush<'_>> {
-        if self.lock_keeping_idle().is_flush_requested {
-            return None;
+    /// Runs the full flush of a resting log, unless another sync is queued, which means that the log
+    /// no longer rests. Blocks like [`Self::flush`].
+    pub(crate) async fn run_resting_flush(self: &Arc<Self>) {
+        if !self.lock_keeping_idle().is_flush_requested {
+            self.flush_all().await;
         }
-        Some(self.plan_flush(plan_full_flush).await)
     }
 
     /// Syncs the whole log, including its indexes. Blocks like [`Self::flush`].
@@ -208,11 +187,7 @@ impl Partition {
         self: &Arc<Self>,
         plan: impl FnOnce(&mut Log) -> Result<Option<FlushPlan>, StorageError>,
     ) -> bool {
-        let mut flush = self.plan_flush(plan).await;
-        blocking::yield_between_steps().await;
-        flush.execute(None);
-        blocking::yield_between_steps().await;
-        flush.finish()
+        self.plan_flush(plan).await.execute().await
     }
 
     async fn plan_flush(
@@ -226,10 +201,8 @@ impl Partition {
             partition: self,
             _syncing: syncing,
             is_requested: false,
-            directory: state.log.as_ref().map(|it| it.directory().to_owned()).unwrap_or_default(),
             plan: plan.inspect_err(|error| self.disks.handle_write_error(error)).ok(),
             slot: state.slot.as_ref().and_then(HighWatermarkSlot::pending_sync),
-            error: None,
         }
     }
 
