@@ -88,8 +88,6 @@ recovery_paths! {
     FlushAfterStall = "flush-after-stall",
     /// A broker deleted a retired log or a stray by itself.
     RetiredLogDeleted = "retired-log-deleted",
-    /// A broker synced several logs with one sync of their file system.
-    FileSystemSynced = "file-system-synced",
     /// A consumer got records that only the tier has.
     ReadFromTier = "read-from-tier",
     /// A new leader whose log did not continue the tier restarted it at the tiered end.

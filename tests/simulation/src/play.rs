@@ -47,6 +47,8 @@ const RETIRED_MS_MAX: i64 = 8 * 24 * 60 * 60 * 1000;
 /// After the final read, uploads and purges must finish within this time: a lease, and the longest
 /// pause between two attempts.
 const TIER_WORK_MAX: Time = 20 * SECOND;
+/// How long after the last fault the topics may take to get their replicas on late brokers.
+const GROWTH_MAX: Time = 20 * SECOND;
 /// The interval between checks of the cluster while no fault is due.
 const GLANCE: Time = 500 * MILLISECOND;
 
@@ -116,8 +118,7 @@ struct ScenarioRun {
 impl ScenarioRun {
     fn run(&mut self) {
         let foreign = self.history.needs_foreign_cluster().then(|| self.run_foreign_cluster());
-        self.cluster.start_all();
-        if !self.run_until_healthy(START_MAX) {
+        if !self.start_cluster() {
             return self.report_violation("start", "the cluster did not start");
         }
         let (began, finished) = self.start_clients();
@@ -156,11 +157,16 @@ impl ScenarioRun {
         check_transactions(&self.history, &self.cluster, evidence);
     }
 
+    /// Returns whether the cluster has become healthy.
+    fn start_cluster(&mut self) -> bool {
+        self.cluster.start_all();
+        self.run_until_healthy(self.cluster.first_brokers().len(), START_MAX)
+    }
+
     /// Runs another cluster with the same cluster id and topic names on the same machines. Returns
     /// its disks.
     fn run_foreign_cluster(&mut self) -> Backup {
-        self.cluster.start_all();
-        let started = self.run_until_healthy(START_MAX);
+        let started = self.start_cluster();
         let (mut client, history) =
             (self.client_factory()(OPERATOR, ProducerKind::Once), self.history.clone());
         let finished = Rc::new(Cell::new(false));
@@ -277,6 +283,9 @@ impl ScenarioRun {
                     && finished.get()
                     && recovery.1.is_some()
                     && faults.is_scrubbed(&evidence)
+                    && metadata
+                        .with_image(|it| judge::find_ungrown_partition(history, it, &evidence))
+                        .is_none()
                     || evidence.violation.is_some();
                 is_over || metadata.may_have_exposed_partition()
             };
@@ -291,6 +300,7 @@ impl ScenarioRun {
             }
             self.check_isr_removals();
             self.check_isolated_nodes();
+            self.check_growth();
             let last_fault = self.faults.last_general_fault;
             check_directories(
                 &self.history,
@@ -333,6 +343,19 @@ impl ScenarioRun {
         }
         if let Some(what) = logs::first_metadata_error() {
             self.report_violation("metadata", &what);
+        }
+    }
+
+    fn check_growth(&self) {
+        let evidence = &mut self.evidence.borrow_mut();
+        if evidence.calm_since.is_some_and(|since| now() > since + GROWTH_MAX + self.load_time)
+            && let Some(what) = judge::find_ungrown_partition(
+                &self.history,
+                &self.cluster.metadata.image(),
+                evidence,
+            )
+        {
+            evidence.report_violation("growth", "", what);
         }
     }
 
@@ -466,7 +489,7 @@ impl ScenarioRun {
     fn settle_mirror(&mut self) {
         self.run_operator(async |it| it.settle_mirror().await);
         // A truncation has removed the followers from the ISR.
-        if !self.run_until_healthy(RECOVERY_MAX + self.load_time) {
+        if !self.run_until_healthy(self.cluster.layout.brokers, RECOVERY_MAX + self.load_time) {
             self.report_violation("recovery", "the cluster has not recovered after a resume");
         }
         judge::check_mirror(&self.history, &self.cluster, &mut self.evidence.borrow_mut());
@@ -573,8 +596,8 @@ impl ScenarioRun {
         }
     }
 
-    fn run_until_healthy(&mut self, within: Time) -> bool {
-        let (metadata, brokers) = (self.cluster.metadata.clone(), self.cluster.layout.brokers);
+    fn run_until_healthy(&mut self, brokers: usize, within: Time) -> bool {
+        let metadata = self.cluster.metadata.clone();
         let (faults, evidence) = (&self.faults, &self.evidence);
         let whole = || {
             metadata

@@ -81,6 +81,7 @@ fn without_part(history: &History, index: usize) -> Option<History> {
             index -= 1;
         }
     }
+    removed = removed || remove(&mut left.late_brokers, &mut index);
     removed = removed || remove(&mut left.settings, &mut index);
     for topic in &mut left.topics {
         removed = removed || remove(&mut topic.settings, &mut index);

@@ -42,11 +42,12 @@ impl Client {
             name: setting.key.as_str().into(),
             value: Some(setting.value.as_str().into()),
         });
+        let assigned = if topic.replicas.is_empty() { 0 } else { topic.partitions };
         let wanted = CreatableTopic {
             name: name.into(),
-            num_partitions: -1,
+            num_partitions: if assigned == 0 { topic.partitions } else { -1 },
             replication_factor: -1,
-            assignments: (0..topic.partitions).map(assignment).collect(),
+            assignments: (0..assigned).map(assignment).collect(),
             configs: configs.collect(),
         };
         let request = CreateTopicsRequest {

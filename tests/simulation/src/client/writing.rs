@@ -13,8 +13,9 @@ use records::BatchBuilder;
 
 use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code};
 use super::{Client, had_no_side_effects, is_partitioned};
+use crate::faults::min_isr;
 use crate::history::{Partition, ProducerKind};
-use crate::judge::{ClientRecord, find_unsynced, now, syncs_every_record};
+use crate::judge::{ClientRecord, find_unsynced, now};
 use crate::kernel::{MILLISECOND, SECOND, Time};
 use crate::system_calls::try_with_kernel;
 
@@ -182,7 +183,14 @@ impl Client {
     /// Checks that the ISR met `min.insync.replicas` for a successful acks=all request that was
     /// sent at `sent`.
     fn check_min_isr(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
-        let wanted = self.history.topic(&to.topic).and_then(|it| it.setting("min.insync.replicas"));
+        let own = self.history.topic(&to.topic).and_then(|it| it.setting("min.insync.replicas"));
+        let needs_two = match self.history.has_defaults {
+            true => self.metadata.with_image(|image| {
+                let partition = image.partition(&to.topic.as_str().into(), to.index);
+                partition.is_some_and(|it| min_isr(&self.history, image, it) > 1)
+            }),
+            false => own != Some("1"),
+        };
         // Skip a leader that is fenced or affected by a network partition: it may keep using its
         // last known ISR while those followers fetch from it. Checking for fencing is not enough,
         // because a partitioned broker stays unfenced for a session timeout after each controller
@@ -190,7 +198,7 @@ impl Client {
         let in_touch =
             self.metadata.with_image(|image| image.is_active(broker)) && !is_partitioned(broker);
         let alone_since = self.metadata.leader_only_isr_since(topic, to.index).filter(|_| in_touch);
-        if wanted != Some("1") && alone_since.is_some_and(|since| sent > since + OLD_NEWS_MAX) {
+        if needs_two && alone_since.is_some_and(|since| sent > since + OLD_NEWS_MAX) {
             let what = format!(
                 "client {} got an acknowledgement for {to}, whose ISR is below min.insync.replicas",
                 self.number
@@ -206,10 +214,11 @@ impl Client {
         // its configuration.
         let resource = ConfigResource::Topic(to.topic.as_str().into());
         let has_lost_config = self.evidence.borrow().metadata_lost
+            && !self.history.syncs_by_default()
             && self.metadata.with_image(|image| {
                 image.configs.get(&resource).is_none_or(|it| !it.contains_key("flush.messages"))
             });
-        if has_lost_config || !syncs_every_record(&self.history, &to.topic) {
+        if has_lost_config || !self.history.syncs_every_record(&to.topic) {
             return;
         }
         let mut brokers = vec![leader];

@@ -30,7 +30,7 @@ use futures::future::{LocalBoxFuture, select};
 use janus_broker::Host;
 use tokio::sync::oneshot;
 
-use crate::history::{History, MirrorSpec};
+use crate::history::{History, MirrorSpec, WITHOUT_DEFAULTS};
 use crate::kernel::{NodeId, Time, WORKING_DIRECTORY, address_of};
 use crate::system_calls::try_with_kernel;
 use crate::world::World;
@@ -184,6 +184,9 @@ pub struct Cluster {
     two_log_directories: bool,
     switches: bool,
     has_racks: bool,
+    has_defaults: bool,
+    /// The brokers that [`Self::start_all`] leaves out.
+    late_brokers: Vec<NodeId>,
     mirror: Option<MirrorSpec>,
     folder: PathBuf,
     /// The scenario's `key=value` settings, which apply to every server.
@@ -229,6 +232,8 @@ impl Cluster {
             control_plane,
             switches,
             has_racks: history.has_follower_reads(),
+            has_defaults: history.has_defaults,
+            late_brokers: history.late_brokers.iter().map(|it| it.number - 1).collect(),
             mirror: history.mirror.clone(),
             folder: folder.to_owned(),
             settings: history
@@ -258,10 +263,14 @@ impl Cluster {
         backup
     }
 
-    /// Starts every server.
+    /// Starts every server, except for the late brokers.
     pub fn start_all(&mut self) {
         let servers = self.layout.zookeeper_nodes().chain(self.layout.controller_nodes());
-        servers.chain(self.layout.broker_nodes()).for_each(|node| self.start(node));
+        servers.chain(self.first_brokers()).for_each(|node| self.start(node));
+    }
+
+    pub fn first_brokers(&self) -> Vec<NodeId> {
+        self.layout.broker_nodes().filter(|it| !self.late_brokers.contains(it)).collect()
     }
 
     /// Starts a node's process. Its previous process must have exited.
@@ -298,8 +307,6 @@ impl Cluster {
                         ::metadata::Uuid::from_u64_pair(1, it.nodes[it.current].power_losses)
                     })
                 },
-                // Few histories have many logs, so half of them sync the file system for two.
-                logs_per_sync_min: |_| try_with_kernel(|it| it.syncs_file_systems.then_some(2))?,
                 keeps_sent_bytes: |_| false,
                 ..Host::REAL
             };
@@ -429,12 +436,13 @@ impl Cluster {
             .filter(|it| self.directory_has_failed || Some(it) != self.missing_directory.as_ref());
         let directories: Vec<String> =
             directories.map(|it| configured_log_dir_path(&it).display().to_string()).collect();
+        let baseline = WITHOUT_DEFAULTS.iter().filter(|_| !self.has_defaults);
+        let baseline: String = baseline.map(|(key, value)| format!("{key}={value}\n")).collect();
         let text = format!(
             "node.id={id}\nlog.dirs={}\njanus.insecure=true\njanus.log.dir.reserved.bytes=0\n\
              inter.broker.listener.name=REPLICATION\n\
              controller.quorum.bootstrap.servers={}\nbroker.session.timeout.ms=3000\n\
-             broker.heartbeat.interval.ms=500\nmin.insync.replicas=2\ndefault.replication.factor=3\n\
-             zookeeper.session.timeout.ms={}\n{own}",
+             broker.heartbeat.interval.ms=500\nzookeeper.session.timeout.ms={}\n{baseline}{own}",
             directories.join(","),
             bootstrap.join(","),
             zookeeper::SESSION_TIMEOUT_MS,

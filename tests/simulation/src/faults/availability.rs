@@ -82,8 +82,9 @@ fn complete_replicas(
 ) -> impl Iterator<Item = BrokerId> {
     let log = image.topics.get(&partition.id.topic).map(|it| (it.id, partition.id.partition));
     let log = log.filter(|it| !evidence.exposure.is_exempt(*it));
+    let is_synced = faults.storage.history.syncs_all_topics();
     let is_intact = move |id: &BrokerId| {
-        log.is_some_and(|it| faults.storage.losses.has_lost_nothing(it, *id))
+        log.is_some_and(|it| faults.storage.losses.has_lost_nothing(it, *id, is_synced))
             && !faults.bad_disks.contains(id)
     };
     partition.isr.iter().copied().chain(partition.former_isr()).filter(is_intact)

@@ -3,18 +3,16 @@
 //! Up to `min.insync.replicas` - 1 brokers may lose data before a partition's ISR is full again. A
 //! partition that loses more is *exposed*: the checker no longer requires its committed records to
 //! be readable. All guarantees apply again to records that are committed after the cluster has
-//! recovered.
+//! recovered. A power failure loses no data of a topic that syncs every record, as all do by default.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use metadata::{ClusterImage, ConfigResource, Partition, Uuid};
 
 use crate::history::{ClientOperation, FLUSH_AT_MIN_ISR, FaultKind, History};
-use crate::judge::{LogId, now, syncs_every_record};
+use crate::judge::{LogId, now};
 use crate::kernel::{SECOND, Time};
 
-/// `min.insync.replicas` in the configuration of the simulated servers.
-const DEFAULT_MIN_ISR: usize = 2;
 /// How long after the first failure the other replicas must have flushed.
 const SAFE_GAP: Time = SECOND;
 
@@ -56,10 +54,12 @@ impl LossTracker {
         }
     }
 
-    /// Whether the replica on `broker` has at most crashed since its ISR was last full.
-    pub fn has_lost_nothing(&self, log: LogId, broker: i32) -> bool {
+    /// Whether the replica on `broker` has at most crashed since its ISR was last full. With
+    /// `is_synced`, a power failure counts as a crash.
+    pub fn has_lost_nothing(&self, log: LogId, broker: i32, is_synced: bool) -> bool {
+        let is_harmless = |loss| loss == LossKind::Crash || loss == LossKind::Power && is_synced;
         let mut events = self.0.get(&log).into_iter().flatten();
-        events.all(|it| it.broker != broker || it.loss == LossKind::Crash)
+        events.all(|it| it.broker != broker || is_harmless(it.loss))
     }
 
     /// Stops tracking partitions that have recovered, and returns those that have lost more data
@@ -104,6 +104,15 @@ impl LossTracker {
     }
 }
 
+/// The `min.insync.replicas` that the manual promises for a partition throughout the history.
+pub fn min_isr(history: &History, image: &ClusterImage, partition: &Partition) -> usize {
+    let configs = image.configs.get(&ConfigResource::Topic(partition.id.topic.clone()));
+    let own = configs.and_then(|it| it.get("min.insync.replicas")?.parse().ok());
+    let settled = partition.replicas.len() - partition.adding_replicas.len();
+    let is_one = history.has_defaults && (settled < 3 || history.has_previous_level);
+    own.unwrap_or(if is_one { 1 } else { 2 })
+}
+
 /// A partition that is created while brokers are down starts with a smaller ISR, so that fewer than
 /// `min.insync.replicas` disks may be all that it has.
 fn have_all_lost_their_disks(brokers: &BTreeSet<i32>, events: &[LossEvent]) -> bool {
@@ -132,11 +141,9 @@ fn exceeds_failure_model(
         |broker| events.iter().any(|it| (it.broker, it.loss) == (broker, LossKind::Crash));
     let is_last_after_move = |broker| {
         *partition.replicas == [broker]
-            && history.topic(topic).is_some_and(|it| it.replicas.len() > 1)
+            && history.topic(topic).is_some_and(|it| history.replication_factor(it) > 1)
     };
-    let configs = image.configs.get(&ConfigResource::Topic(topic.clone()));
-    let min_isr = configs.and_then(|it| it.get("min.insync.replicas")?.parse().ok());
-    let min_isr = min_isr.unwrap_or(DEFAULT_MIN_ISR);
+    let min_isr = min_isr(history, image, partition);
     // Whether the controller compares replica logs before an election. If not, it cannot tell a
     // crashed broker from one that has lost data.
     let compares_logs = history.setting("janus.unclean.recovery.timeout.ms") != Some("0")
@@ -156,7 +163,7 @@ fn exceeds_failure_model(
             has_crashed(event.broker)
                 && (history.allows_unclean_election(topic) || is_last_after_move(event.broker))
         }
-        LossKind::Power => !syncs_every_record(history, topic) && !had_time_to_sync(event.broker),
+        LossKind::Power => !history.syncs_every_record(topic) && !had_time_to_sync(event.broker),
         LossKind::Disk => true,
     };
     if !events.iter().any(loses_records) {

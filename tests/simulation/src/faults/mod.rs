@@ -31,6 +31,7 @@ use self::kinds::{
     may_destroy_data, process_of, scenario_keyword,
 };
 use self::losses::LossKind;
+pub use self::losses::min_isr;
 use self::operator::ManualRecoveryState;
 use self::storage::{StorageFaults, TRIGGER_WINDOW};
 use crate::cluster::{Backup, Cluster, ClusterLayout, IsrRemoval, id_of, listener_ports_for};
@@ -104,8 +105,13 @@ impl FaultInjector {
         let interval_ms =
             history.settings.iter().rfind(|it| it.key == key).and_then(|it| it.value.parse().ok());
         let checkpoint_interval = interval_ms.unwrap_or(5_000) * MILLISECOND;
+        // A late broker is like one that was killed before it could register.
+        let late = history.late_brokers.iter().map(|it| {
+            (began + it.until_ms * MILLISECOND, FaultKind::Kill(Machine::Broker(it.number)))
+        });
         Self {
             checkpoint_interval,
+            active: late.collect(),
             coming: coming.into(),
             incident: ManualRecoveryState::new(history, foreign),
             storage: StorageFaults::new(history.clone()),
@@ -299,11 +305,13 @@ impl FaultInjector {
         let overlaps = self.storage.history.overlap;
         let within_the_model = match fault {
             FaultKind::Corrupt { .. } | FaultKind::DamageFile { .. } => return true,
-            FaultKind::PowerCut(Machine::Broker(_)) => overlaps || self.stopped.is_empty(),
-            FaultKind::Damage { .. } => self.stopped.is_empty(),
-            FaultKind::Kill(Machine::Broker(_)) | FaultKind::StallRecovery(_) => {
-                overlaps || !self.lossy
+            FaultKind::PowerCut(Machine::Broker(_)) if !self.storage.history.syncs_all_topics() => {
+                overlaps || self.stopped.is_empty()
             }
+            FaultKind::Damage { .. } => self.stopped.is_empty(),
+            FaultKind::Kill(Machine::Broker(_))
+            | FaultKind::PowerCut(Machine::Broker(_))
+            | FaultKind::StallRecovery(_) => overlaps || !self.lossy,
             FaultKind::Operator(fault) => return self.allows_operator_fault(*fault),
             _ => true,
         };
@@ -341,11 +349,12 @@ impl FaultInjector {
                 let is_needed = cluster.metadata.with_image(|image| {
                     image.partitions.values().any(|it| it.replicas == [id_of(node)])
                 });
-                if is_needed && !self.storage.history.overlap {
+                let loses_records = !self.storage.history.syncs_all_topics();
+                if is_needed && loses_records && !self.storage.history.overlap {
                     cluster.kill(node);
                     return "; killed instead: a partition has no other replica".to_owned();
                 }
-                self.lossy |= matches!(at, Machine::Broker(_));
+                self.lossy |= loses_records && matches!(at, Machine::Broker(_));
                 self.storage.record_loss(cluster, node, LossKind::Power);
                 return format!("; {} bytes were not synced", cluster.cut_power(node));
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use metadata::{ClusterImage, Position};
 
-use super::losses::LossKind;
+use super::losses::{LossKind, min_isr};
 use super::{FaultInjector, node_of, process_of};
 use crate::client::Runbook;
 use crate::cluster::{Backup, Cluster, Mode, id_of};
@@ -203,14 +203,18 @@ impl FaultInjector {
         if cluster.first_mode == Mode::Memory && (is_permanent || broker.is_none()) {
             return Err("memory mode has no persistent store and no recovery");
         }
-        let has_only_replica = |id| {
-            cluster
-                .metadata
-                .with_image(|image| image.partitions.values().any(|it| *it.replicas == [id]))
+        let history = &self.storage.history;
+        let may_have_only_copy = |id| {
+            cluster.metadata.with_image(|image| {
+                image.partitions_on(id).any(|it| {
+                    it.replicas.len() == 1
+                        || history.has_defaults && min_isr(history, image, it) == 1
+                })
+            })
         };
         let overlaps = self.storage.history.overlap;
-        if is_permanent && !overlaps && broker.is_some_and(has_only_replica) {
-            return Err("a partition has no other replica");
+        if is_permanent && !overlaps && broker.is_some_and(may_have_only_copy) {
+            return Err("a partition may have no other copy");
         }
         let is_trusted = self.incident.unclean_recovery_disabled;
         if let OperatorFault::Replace { disks: AffectedDisks::Of(on), with: DiskContents::Backup } =

@@ -6,9 +6,9 @@
 
 use super::{
     ClientOperation, ClientScript, FaultFamily, FaultKind, History, Machine, Partition,
-    ProducerKind, RepeatedOperation, ScheduledFault, Setting, Topic, expirations, flushing,
-    incidents, links, mirrors, outages, queues, situations, storage, switches, tiers, upgrades,
-    workloads,
+    ProducerKind, RepeatedOperation, ScheduledFault, Setting, Topic, defaults, expirations,
+    flushing, incidents, links, mirrors, outages, queues, situations, storage, switches, tiers,
+    upgrades, workloads,
 };
 use crate::kernel::Random;
 
@@ -16,6 +16,8 @@ const BROKERS: u64 = 3;
 /// The time window, from the scenario's start, in which all generated faults begin.
 const FAULTS_MS: u64 = 4_000;
 pub(super) const KEYS: u64 = 3;
+/// One in this many seeds sets nothing for syncing and replication.
+const DEFAULTS_ONE_IN: u64 = 2;
 /// One in this many seeds gets its scenario from the disk fault generator, `storage`.
 const STORAGE_ONE_IN: u64 = 2;
 /// One in this many disk fault scenarios mixes all kinds of faults instead of using one `FaultFamily`.
@@ -120,24 +122,39 @@ const FEATURES: [ClientFeature; 12] = [
 /// Generates a [`History`] (a test scenario) deterministically from a seed. If `family` is `None`,
 /// the seed decides whether the scenario targets a fault family, and which.
 pub fn generate(seed: u64, family: Option<FaultFamily>) -> History {
-    let mut history = generate_scenario(seed, family);
+    let mut for_defaults = ScenarioRng(Random::new(seed ^ 0x9159_015a_3070_dd17));
+    let has_defaults = for_defaults.one_in(DEFAULTS_ONE_IN);
+    let (mut history, family) = generate_scenario(seed, family, has_defaults);
     let mut rng = ScenarioRng(Random::new(seed ^ 0x629a_292a_367c_d507));
     if rng.one_in(TIERED_ONE_IN) && !history.has_bucket() {
         tiers::tier_some_topics(&mut rng, &mut history);
     }
+    if has_defaults {
+        defaults::use_defaults(&mut for_defaults, &mut history, family);
+    }
     history
 }
 
-fn generate_scenario(seed: u64, family: Option<FaultFamily>) -> History {
+/// Returns the scenario, and its family if it has one.
+fn generate_scenario(
+    seed: u64,
+    family: Option<FaultFamily>,
+    has_defaults: bool,
+) -> (History, Option<FaultFamily>) {
     let mut first = ScenarioRng(Random::new(seed ^ 0x510e_527f_ade6_82d1));
     let is_storage = first.one_in(STORAGE_ONE_IN) || family.is_some();
     let mut rng = ScenarioRng(Random::new(seed ^ 0xcbbb_9d5d_c105_9ed8));
     let family = family.or((!rng.one_in(MIXED_ONE_IN)).then(|| *rng.one_of(FaultFamily::ON)));
     let is_recommended =
         is_storage && !rng.one_in(ANY_SETTINGS_ONE_IN) && family != Some(FaultFamily::Unclean);
+    // These need a second copy of every acknowledged record, which by default takes three replicas.
+    let damages_files = matches!(family, Some(FaultFamily::AnyByte | FaultFamily::BadSector));
+    let is_recommended = is_recommended || is_storage && has_defaults && damages_files;
     let flushes_at_min_isr = rng.one_in(2);
     let mut history = match is_storage {
-        true if family == Some(FaultFamily::Links) => return links::generate(&mut first, seed),
+        true if family == Some(FaultFamily::Links) => {
+            return (links::generate(&mut first, seed), family);
+        }
         true if family == Some(FaultFamily::Queue) => queues::generate(&mut first, seed),
         true if family == Some(FaultFamily::Mirror) => mirrors::generate(&mut first, seed),
         true if family == Some(FaultFamily::Outage) => outages::generate(&mut first, seed),
@@ -188,7 +205,7 @@ fn generate_scenario(seed: u64, family: Option<FaultFamily>) -> History {
         history.set_server_setting("janus.log.scrub.interval.ms", rng.between(1_000, 3_000));
     }
     history.tears_writes |= rng.one_in(TEARS_ONE_IN);
-    history
+    (history, family.filter(|_| is_storage))
 }
 
 /// A cluster of three brokers with random steps and faults, a targeted scenario, or both.

@@ -7,6 +7,7 @@
 
 mod application_text;
 mod applications;
+mod defaults;
 mod defect;
 mod expectation;
 mod expirations;
@@ -35,6 +36,7 @@ pub use applications::{
     DelayedConnections, GroupMemberSpec, MemberKind, PollingConsumer, REPLICA_SELECTOR,
     ShareConsumer, TransactionalProducer,
 };
+pub use defaults::WITHOUT_DEFAULTS;
 pub use defect::RunnerFault;
 pub use expectation::{ExpectedResult, SCHEDULES};
 pub use family::FaultFamily;
@@ -66,6 +68,9 @@ pub struct History {
     pub tears_writes: bool,
     /// Whether each server supports only the previous release's feature level until it is upgraded.
     pub has_previous_level: bool,
+    /// Whether the servers have their built-in defaults instead of [`WITHOUT_DEFAULTS`].
+    pub has_defaults: bool,
+    pub late_brokers: Vec<LateBroker>,
     /// Additional broker settings.
     pub settings: Vec<Setting>,
     /// The topics that exist at time 0.
@@ -73,6 +78,13 @@ pub struct History {
     pub mirror: Option<MirrorSpec>,
     pub clients: Vec<ClientScript>,
     pub faults: Vec<ScheduledFault>,
+}
+
+/// A broker that starts for the first time after the topics were created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LateBroker {
+    pub number: usize,
+    pub until_ms: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +99,7 @@ pub struct Topic {
     pub name: String,
     pub partitions: i32,
     /// The replicas of partition 0, initial leader first. The list is rotated by one for each
-    /// further partition.
+    /// further partition. If it is empty, the topic has the default replication factor.
     pub replicas: Vec<i32>,
     pub settings: Vec<Setting>,
 }

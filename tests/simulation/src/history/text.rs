@@ -17,8 +17,8 @@ use std::str::{FromStr, SplitWhitespace};
 
 use super::{
     AffectedDisks, ClientOperation, ClientScript, DiskContents, ExpectedResult, FaultKind,
-    FileDamage, History, LinkFault, Machine, MachineRole, OperatorFault, Partition, ProducerKind,
-    RepeatedOperation, ScheduledFault, Setting, Topic,
+    FileDamage, History, LateBroker, LinkFault, Machine, MachineRole, OperatorFault, Partition,
+    ProducerKind, RepeatedOperation, ScheduledFault, Setting, Topic,
 };
 
 const DEFAULT_BROKERS: usize = 3;
@@ -45,10 +45,19 @@ impl Display for History {
         if self.has_previous_level {
             writeln!(f, "level previous")?;
         }
+        if self.has_defaults {
+            writeln!(f, "defaults")?;
+        }
+        for LateBroker { number, until_ms } in &self.late_brokers {
+            writeln!(f, "late {} until {until_ms}", Machine::Broker(*number))?;
+        }
         self.settings.iter().try_for_each(|setting| writeln!(f, "{setting}"))?;
         for topic in &self.topics {
-            write!(f, "topic {} partitions {} replicas ", topic.name, topic.partitions)?;
-            write_list(f, &topic.replicas)?;
+            write!(f, "topic {} partitions {}", topic.name, topic.partitions)?;
+            if !topic.replicas.is_empty() {
+                f.write_str(" replicas ")?;
+                write_list(f, &topic.replicas)?;
+            }
             topic.settings.iter().try_for_each(|setting| write!(f, " {setting}"))?;
             writeln!(f)?;
         }
@@ -285,12 +294,20 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
             words.expect("previous")?;
             history.has_previous_level = true;
         }
+        "defaults" => history.has_defaults = true,
+        "late" => {
+            let Machine::Broker(number) = words.read()? else {
+                return Err("only a broker can be late".into());
+            };
+            let until_ms = words.read_after_keyword("until")?;
+            history.late_brokers.push(LateBroker { number, until_ms });
+        }
         "set" => history.settings.push(words.setting()?),
         "topic" => {
             let name = words.read()?;
             let partitions = words.read_after_keyword("partitions")?;
-            words.expect("replicas")?;
-            let replicas = words.broker_list()?;
+            let is_assigned = words.consume_keyword("replicas");
+            let replicas = if is_assigned { words.broker_list()? } else { Vec::new() };
             let mut settings = Vec::new();
             while words.consume_keyword("set") {
                 settings.push(words.setting()?);

@@ -11,16 +11,8 @@ use metadata::BrokerId;
 
 use super::last_copy::decode_intact_records;
 use crate::cluster::id_of;
-use crate::history::{ClientOperation, History, Partition};
+use crate::history::Partition;
 use crate::system_calls::try_with_kernel;
-
-/// Whether `topic` has `flush.messages=1` throughout the scenario.
-pub fn syncs_every_record(history: &History, topic: &str) -> bool {
-    let is_altered = history.clients.iter().flat_map(|it| &it.steps).any(|step| {
-        matches!(&step.operation, ClientOperation::Alter { topic: name, setting } if name == topic && setting.key == "flush.messages")
-    });
-    !is_altered && history.topic(topic).and_then(|it| it.setting("flush.messages")) == Some("1")
-}
 
 /// Finds one of `brokers` that has appended record `number` to its log but not synced it. Ignores
 /// logs in the unavailable log directory `missing`.

@@ -11,6 +11,7 @@ mod directories;
 mod evidence;
 mod exposure;
 mod flushing;
+mod growth;
 mod healing;
 mod last_copy;
 mod mirror;
@@ -34,7 +35,8 @@ pub use directories::{check_directories, check_file_kinds};
 pub use evidence::{
     CheckerEvidence, ClientRecord, Event, LAST_READER, OPERATOR, WAIT_TIMEOUT, now,
 };
-pub use flushing::{find_unsynced, syncs_every_record};
+pub use flushing::find_unsynced;
+pub use growth::find_ungrown_partition;
 pub use healing::HealingChecker;
 pub use last_copy::{check_committed_records_on_disk, exempt_destroyed_records};
 pub use mirror::{LogView, check_mirror, decode_entries, is_compacted};

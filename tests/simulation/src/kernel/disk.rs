@@ -14,7 +14,7 @@ use rustix::io::{pread, pwrite};
 
 use super::names::UnsyncedDirectories;
 use super::sectors::BadSector;
-use super::volumes::{LogDirFaults, PowerCutTrigger, path_of, strip_working_directory};
+use super::volumes::{LogDirFaults, PowerCutTrigger, strip_working_directory};
 use super::{Errno, ExecutionContext, Kernel, NodeId, Random, Time};
 
 /// The active faults of a node's disk. They persist across process restarts.
@@ -132,19 +132,6 @@ impl Kernel {
             self.disk.unsynced.remove(&stat.id);
             self.disk.names.mark_synced(stat.id);
         }
-        Ok(())
-    }
-
-    /// Makes everything durable that the running process has written in a log directory, each of
-    /// which is a file system of its own.
-    pub fn sync_file_system(&mut self, directory: BorrowedFd<'_>) -> Result<(), Errno> {
-        self.count_change_and_check_power()?;
-        self.sync(directory)?;
-        let root = path_of(directory).ok_or(Errno::BADF)?;
-        let is_inside =
-            |file: &OwnedFd| path_of(file.as_fd()).is_some_and(|it| it.starts_with(&root));
-        self.disk.unsynced.retain(|_, it| !is_inside(&it.file));
-        self.disk.names.mark_all_synced(is_inside);
         Ok(())
     }
 

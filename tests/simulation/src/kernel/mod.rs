@@ -62,8 +62,6 @@ pub struct Kernel {
     pub network: Network,
     pub disk: Disk,
     pub bucket: ObjectStore,
-    /// Whether brokers may sync a whole file system instead of single files.
-    pub syncs_file_systems: bool,
     /// A hash of all events, equal for two identical executions.
     pub trace: u64,
     /// The number of packets delivered.
@@ -123,7 +121,6 @@ impl Kernel {
             network: Network::default(),
             disk: Disk::new(nodes),
             bucket: ObjectStore::default(),
-            syncs_file_systems: seed % 2 == 1,
             trace: 0xcbf2_9ce4_8422_2325,
             delivered: 0,
             sockets: Sockets::default(),

@@ -158,11 +158,6 @@ impl UnsyncedDirectories {
         changes.into_iter().flatten().for_each(DirectoryChange::make_durable);
     }
 
-    pub(super) fn mark_all_synced(&mut self, is_synced: impl Fn(&OwnedFd) -> bool) {
-        let synced = self.directories.extract_if(.., |_, it| is_synced(&it.descriptor));
-        synced.flat_map(|(_, it)| it.changes).for_each(DirectoryChange::make_durable);
-    }
-
     /// Simulates a power failure on `node`: undoes a random suffix of each directory's unsynced
     /// changes.
     pub(super) fn apply_power_failure(&mut self, node: NodeId, random: &mut Random) {

@@ -113,14 +113,6 @@ unsafe extern "C" fn fdatasync(descriptor: c_int) -> c_int {
 }
 
 #[unsafe(no_mangle)]
-unsafe extern "C" fn syncfs(descriptor: c_int) -> c_int {
-    match with_simulated_disk(|kernel| kernel.sync_file_system(borrow(descriptor)?)) {
-        Some(synced) => to_c_result(synced.map(|()| 0)) as c_int,
-        None => real!(SYS_syncfs, descriptor) as c_int,
-    }
-}
-
-#[unsafe(no_mangle)]
 unsafe extern "C" fn fsync(descriptor: c_int) -> c_int {
     match with_simulated_disk(|kernel| kernel.sync(borrow(descriptor)?)) {
         Some(synced) => to_c_result(synced.map(|()| 0)) as c_int,

@@ -1,0 +1,28 @@
+//! Checks that topics with the default replication factor gain replicas as brokers join.
+
+use metadata::{ClusterImage, Partition};
+
+use super::CheckerEvidence;
+use crate::history::{ClientOperation, History};
+
+/// Describes a partition that has yet to get an in-sync replica on a late broker.
+pub fn find_ungrown_partition(
+    history: &History,
+    image: &ClusterImage,
+    evidence: &CheckerEvidence,
+) -> Option<String> {
+    if history.late_brokers.is_empty() || evidence.metadata_lost {
+        return None;
+    }
+    let must_grow = |topic: &str| {
+        let is_moved = |it: &ClientOperation| matches!(it, ClientOperation::Move { of, .. } if of.topic == topic);
+        history.topic(topic).map_or(topic.starts_with("__"), |it| it.replicas.is_empty())
+            && !history.operations().any(is_moved)
+            && !evidence.beyond_the_model.contains(topic)
+    };
+    let factor = history.default_replication_factor();
+    let is_grown = |it: &Partition| it.isr.len() >= factor && !it.is_reassigning();
+    let partition =
+        image.partitions.values().find(|it| !is_grown(it) && must_grow(&it.id.topic))?;
+    Some(format!("{} has {:?} in sync instead of {factor} replicas", partition.id, partition.isr))
+}
