@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kafka::messages::fetch::AbortedTransaction;
 use kafka::{Chunks, FileRegion, Piece, RegionFile};
-use partition_log::{AbortLookup, PlannedRead, ReadError, SegmentRegion, ZeroCopy};
+use partition_log::{AbortLookup, PlannedRead, ReadError, SegmentRegion};
 
 /// After reading this many bytes, the fetch yields its network thread to other connections.
 const YIELD_BYTES: usize = 256 << 10;
@@ -27,12 +27,8 @@ impl AsFd for SentRegion {
 }
 
 impl RegionFile for SentRegion {
-    fn is_sendable_from(&self, position: u64) -> bool {
-        self.0.is_sendable_from(position)
-    }
-
-    fn read_from(&self, position: u64) -> Option<Bytes> {
-        Some(self.0.read_again()?.slice((position - self.0.bytes().start) as usize..))
+    fn is_sendable(&self) -> bool {
+        !self.0.is_truncated()
     }
 }
 
@@ -42,7 +38,8 @@ pub struct LogRead {
     pub aborts: AbortLookup,
     /// The fetch offset.
     pub from: i64,
-    pub zero_copy: Option<ZeroCopy>,
+    /// Whether the batches may be sent unchecked, straight from their file.
+    pub is_zero_copy: bool,
 }
 
 impl LogRead {
@@ -57,13 +54,11 @@ impl LogRead {
     /// Serves page cache hits on the network thread, and other reads on a blocking thread. `None` if
     /// the read panicked.
     pub async fn execute(mut self) -> Option<Result<FetchedRecords, ReadError>> {
-        if let (PlannedRead::Cold(cold), Some(rule), true) =
-            (&self.read, self.zero_copy, self.aborts.is_empty())
-            && let Some(region) = cold.zero_copy_region(rule)
+        if let PlannedRead::Cold(cold) = &self.read
+            && self.is_zero_copy
+            && self.aborts.is_empty()
+            && let Some(region) = cold.zero_copy_region()
         {
-            if region.verified_bytes() >= YIELD_BYTES {
-                tokio::task::yield_now().await;
-            }
             let region = FileRegion { bytes: region.bytes(), file: Arc::new(SentRegion(region)) };
             let records = Chunks(vec![Piece::File(Box::new(region))]);
             return Some(Ok(FetchedRecords { records, aborted: Vec::new() }));

@@ -18,7 +18,6 @@ const USABLE_BY_ALL: [&str; 9] = [
     "conditions",
     "mutants",
     "net",
-    "page-cache",
     "recorder",
     "security",
     "tls",

@@ -8,13 +8,12 @@ use std::io::{self, IoSliceMut, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 
 use crate::buffers::BufferPool;
-use crate::checked::{CheckTime, CheckedRanges, FileChecks};
 use crate::removal;
 use crate::removal::RemovalPermit;
 use crate::unreadable::{self, MaskedBytes};
@@ -81,8 +80,6 @@ impl StorageError {
 const DIRECT_ALIGNMENT: usize = 4096;
 /// The size of the reads that go through a range of any length.
 const COPY_BYTES: usize = 1 << 20;
-/// The page that an append has written is taken to stay cached for this long.
-const IDLE_MS: i64 = 100;
 
 type Result<T> = std::result::Result<T, StorageError>;
 
@@ -102,9 +99,6 @@ pub(crate) struct DiskFile {
     file: File,
     /// Whether the file was opened with `O_DIRECT`.
     is_direct: bool,
-    /// The ranges with valid CRCs, or `None` unless this is a `.log` file. They are invalidated by
-    /// every operation that overwrites bytes, or may load pages from the disk into the page cache.
-    checks: Option<FileChecks>,
 }
 
 impl AsFd for DiskFile {
@@ -133,8 +127,7 @@ impl DiskFile {
 
     fn open_with(path: &Path, options: &OpenOptions) -> Result<Self> {
         let file = options.open(path).map_err(StorageError::error_mapper("open", path))?;
-        let checks = path.extension().is_some_and(|it| it == "log").then(|| FileChecks::of(path));
-        Ok(Self { path: path.to_owned(), file, is_direct: false, checks })
+        Ok(Self { path: path.to_owned(), file, is_direct: false })
     }
 
     /// Opens a file for reads that come from the disk and leave the page cache as it is. On a file
@@ -168,14 +161,6 @@ impl DiskFile {
     /// The path under which the file was opened; it may have been renamed since.
     pub(crate) fn path(&self) -> &Path {
         &self.path
-    }
-
-    pub(crate) fn checked(&self) -> Option<MutexGuard<'_, CheckedRanges>> {
-        self.checks.as_ref().map(FileChecks::current)
-    }
-
-    pub(crate) fn forget_checks(&self) {
-        self.checks.iter().for_each(FileChecks::forget);
     }
 
     pub(crate) fn len(&self) -> Result<u64> {
@@ -270,8 +255,6 @@ impl DiskFile {
     }
 
     fn fill(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
-        // The kernel also reads ahead, so any page of the file may come from the disk.
-        self.forget_checks();
         let mut filled = 0;
         while filled < buffer.len() {
             let at = position + filled as u64;
@@ -287,19 +270,9 @@ impl DiskFile {
 
     fn fill_from_cache(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let (len, flags) = (buffer.len(), rustix::io::ReadWriteFlags::NOWAIT);
-        // The read starts to load missing pages, and succeeds if they arrive before it looks again.
-        if self.checked().is_some_and(|it| !it.is_empty())
-            && !page_cache::is_resident(self.as_fd(), position..position + len as u64)
-        {
-            self.forget_checks();
-        }
-        match rustix::io::preadv2(&self.file, &mut [IoSliceMut::new(buffer)], position, flags) {
-            Ok(read) if read == len => Ok(read),
-            // A read that fails because it would wait still starts to load the pages.
-            missed => {
-                self.forget_checks();
-                Err(missed.map_or_else(Into::into, |_| io::ErrorKind::WouldBlock.into()))
-            }
+        match rustix::io::preadv2(&self.file, &mut [IoSliceMut::new(buffer)], position, flags)? {
+            read if read == len => Ok(read),
+            _ => Err(io::ErrorKind::WouldBlock.into()),
         }
     }
 
@@ -325,34 +298,6 @@ impl DiskFile {
 
     /// Writes all of `bytes` at `position`. After an error, any part of it may have been written.
     pub(crate) fn write_at(&self, position: u64, bytes: &[u8]) -> Result<()> {
-        self.forget_checks();
-        self.write_all_at(position, bytes)
-    }
-
-    /// Like [`Self::write_at`], for valid batches at the end of the file. With `time`, they count
-    /// as checked.
-    pub(crate) fn append(&self, end: u32, batches: &[u8], time: Option<CheckTime>) -> Result<()> {
-        // A write to an evicted page loads the rest of that page from the disk.
-        let is_idle = |time: CheckTime| {
-            self.checked().is_some_and(|it| {
-                time.now_ms - it.appended_ms >= IDLE_MS && it.checked_until(end - 1, time) >= end
-            })
-        };
-        if end > 0
-            && time.is_some_and(is_idle)
-            && !page_cache::is_resident(self.as_fd(), (end - 1).into()..end.into())
-        {
-            self.forget_checks();
-        }
-        self.write_all_at(end.into(), batches)?;
-        if let Some((time, mut checked)) = time.and_then(|it| Some((it, self.checked()?))) {
-            checked.add(end..end + batches.len() as u32, time);
-            checked.appended_ms = time.now_ms;
-        }
-        Ok(())
-    }
-
-    fn write_all_at(&self, position: u64, bytes: &[u8]) -> Result<()> {
         self.file
             .write_all_at(bytes, position)
             .map_err(StorageError::error_mapper("write to", &self.path))
@@ -406,7 +351,7 @@ impl DiskFile {
             let unnamed = rustix::fs::OFlags::TMPFILE.bits() as i32;
             let file =
                 OpenOptions::new().read(true).write(true).custom_flags(unnamed).open(directory)?;
-            let file = Self { path: directory.to_owned(), file, is_direct: false, checks: None };
+            let file = Self { path: directory.to_owned(), file, is_direct: false };
             file.file.write_all_at(&SENT, 0)?;
             let (mut reader, writer) = io::pipe()?;
             rustix::fs::sendfile(writer, &file, Some(&mut 0), SENT.len())?;
@@ -429,7 +374,6 @@ impl DiskFile {
     }
 
     fn set_len(&self, len: u64) -> Result<()> {
-        self.forget_checks();
         self.file.set_len(len).map_err(StorageError::error_mapper("truncate", &self.path))
     }
 
@@ -492,10 +436,6 @@ impl DeferredFileHandle {
     /// first `OPEN_MAX` files stay open; the others are reopened by path.
     pub(crate) fn new(index: usize, file: Arc<DiskFile>) -> Self {
         if index < Self::OPEN_MAX { Self::Open(file) } else { Self::Closed(file.path.clone()) }
-    }
-
-    pub(crate) fn close(&mut self) {
-        *self = Self::Closed(self.path().to_owned());
     }
 
     pub(crate) fn path(&self) -> &Path {

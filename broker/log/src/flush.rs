@@ -238,11 +238,6 @@ pub struct FlushPlan {
 }
 
 impl FlushPlan {
-    /// Releases the open files, so that any number of plans can wait for one sync.
-    pub fn close_files(&mut self) {
-        self.files.iter_mut().for_each(DeferredFileHandle::close);
-    }
-
     /// Syncs the files. After an error the log directory is offline: the page cache may have lost
     /// data, so a successful retry would not prove durability. Report the error with
     /// [`Log::mark_failed`], unless the process only ran out of file descriptors.

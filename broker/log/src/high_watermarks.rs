@@ -24,7 +24,7 @@ use crate::disk::{self, DiskFile, StorageError};
 use crate::in_sync::{Acknowledged, InSyncRecord, Remains, StoredInSyncRecord};
 use crate::log::Log;
 
-pub(crate) const FILE_NAME: &str = "janus-high-watermarks";
+const FILE_NAME: &str = "janus-high-watermarks";
 /// The size of one replica's entry in the high watermark file. It holds a CRC of the remaining
 /// bytes, the topic id, partition, offset, leader epoch, cache id and [`REST_BYTES`]. Older releases
 /// write a nil cache id. No entry crosses a sector boundary.

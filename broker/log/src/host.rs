@@ -15,14 +15,6 @@ use uuid::Uuid;
 
 use crate::disk::DiskFile;
 
-/// One sync of a file system replaces those of at least this many logs. It also writes the unsynced
-/// records of all other logs, which a few logs must not wait for.
-const LOGS_PER_SYNC_MIN: usize = 8;
-/// The first Linux whose `syncfs` returns both the errors of writeback and those of the file system.
-const SYNCFS_REPORTS_ERRORS: [u32; 2] = [5, 17];
-const EXT4: u32 = 0xef53;
-const XFS: u32 = 0x5846_5342;
-
 /// The size and free space of the file system that holds a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
@@ -41,22 +33,14 @@ pub struct Host {
     /// Returns an id that changes whenever the unsynced writes to a directory may be lost: when the
     /// machine boots, and when the file system is mounted again. `None` if it is unknown.
     pub cache_id: fn(&Path) -> Option<Uuid>,
-    /// Returns from how many logs on a directory's whole file system is synced instead of their files.
-    /// `None` unless such a sync is known to report write errors.
-    pub logs_per_sync_min: fn(&Path) -> Option<usize>,
     /// Returns whether a truncation in a directory leaves the bytes of zero-copy reads as they are.
     pub keeps_sent_bytes: fn(&Path) -> bool,
 }
 
 impl Host {
     /// The real clock, disk statistics and page cache, as opposed to simulated ones.
-    pub const REAL: Self = Self {
-        monotonic_ms,
-        disk_space,
-        cache_id,
-        logs_per_sync_min,
-        keeps_sent_bytes: DiskFile::keeps_sent_bytes,
-    };
+    pub const REAL: Self =
+        Self { monotonic_ms, disk_space, cache_id, keeps_sent_bytes: DiskFile::keeps_sent_bytes };
 }
 
 fn monotonic_ms() -> i64 {
@@ -86,16 +70,6 @@ fn mount_id(directory: &Path) -> Option<u64> {
     const MNT_ID_UNIQUE: StatxFlags = StatxFlags::from_bits_retain(0x4000);
     let found = statx(CWD, directory, AtFlags::empty(), MNT_ID_UNIQUE).ok()?;
     StatxFlags::from_bits_retain(found.stx_mask).contains(MNT_ID_UNIQUE).then_some(found.stx_mnt_id)
-}
-
-/// Add a file system only together with a test that its `syncfs` fails after a write error. That of
-/// FUSE, for example, does not.
-fn logs_per_sync_min(directory: &Path) -> Option<usize> {
-    let kind = u32::try_from(rustix::fs::statfs(directory).ok()?.f_type).ok()?;
-    let system = rustix::system::uname();
-    let mut numbers = system.release().to_str().ok()?.split(['.', '-']).map(str::parse);
-    let version: [u32; 2] = [numbers.next()?.ok()?, numbers.next()?.ok()?];
-    (matches!(kind, EXT4 | XFS) && version >= SYNCFS_REPORTS_ERRORS).then_some(LOGS_PER_SYNC_MIN)
 }
 
 fn disk_space(directory: &Path) -> io::Result<DiskSpace> {

@@ -30,7 +30,7 @@
 //! - An index entry points to the start of a batch. Indexes may lag behind the log, and a lookup
 //!   that finds nothing starts at the beginning of the segment.
 //! - Every batch returned by this crate has a valid CRC: cached batches were checked on append, and
-//!   batches from disk are checked on read. A [`SegmentRegion`] may rely on an earlier check.
+//!   batches from disk are checked on read. Only a [`SegmentRegion`] is unchecked.
 //! - No file is believed unchecked. It has a checksum (`text_file`), or is compared with the batches.
 //! - After a failed write that could not be undone, or a failed sync, the log rejects appends and
 //!   cannot be closed cleanly.
@@ -62,7 +62,6 @@ mod append;
 mod append_error;
 mod backup;
 mod buffers;
-mod checked;
 pub mod checkpoint;
 mod cleaner;
 mod compaction_state;
@@ -71,7 +70,6 @@ mod contiguity;
 mod directory;
 mod disk;
 mod epochs;
-mod file_system;
 mod flush;
 mod high_watermarks;
 mod host;
@@ -125,7 +123,6 @@ pub use directory::{
 };
 pub use disk::{StorageError, sync_directory};
 pub use epochs::EpochEntry;
-pub use file_system::FileSystem;
 pub use flush::FlushPlan;
 pub use high_watermarks::{HighWatermarkFile, HighWatermarkSlot, PreCrashHighWatermark, SlotSync};
 pub use host::{DiskSpace, Host};
@@ -135,7 +132,7 @@ pub use log::{BrokenInvariant, Log, LogError};
 pub use offset_map::OffsetMap;
 pub use open::{RecoveryOptions, Replaceability};
 pub use producers::{ProducedBatch, ProducerError, ProducerState};
-pub use read::{DiskRead, PlannedRead, ReadError, SegmentRegion, ZeroCopy};
+pub use read::{DiskRead, PlannedRead, ReadError, SegmentRegion};
 pub use removal::RemovalReason;
 pub use repair::{PendingRepairIo, REPAIR_BYTES_MAX, RepairBatches, RepairError};
 pub use retention::{DeletedLog, Limits, RetentionResult};

@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicBool;
 use bytes::{Buf, Bytes};
 use records::{BatchError, BatchHeader, HEADER_BYTES, batches};
 
-pub use self::region::{SegmentRegion, ZeroCopy};
+pub use self::region::SegmentRegion;
 use crate::disk::{DiskFile, ReadMode, StorageError};
 use crate::epochs::LeaderEpochCache;
 use crate::index::{Lookup, OffsetEntry};

@@ -288,7 +288,6 @@ impl SegmentScrub {
     }
 
     fn record_corrupt_range(&mut self, bytes: Range<u32>, offsets: Range<i64>, cause: String) {
-        self.batches.iter().for_each(IntegrityScanner::forget_checks_of_file);
         match self.batches.as_ref().and_then(|it| it.check_readable(bytes.clone()).err()) {
             Some(_) if mutants::active(Mutant::SkipUnreadableBlock) => {}
             Some(error) => {

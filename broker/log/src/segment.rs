@@ -348,7 +348,7 @@ impl Segment {
     ) -> Result<(), AppendFailure> {
         let file = self.file_for_append(location, AppendedFile::Log);
         let file = file.map_err(AppendFailure::Unchanged)?;
-        if let Err(error) = file.append(self.size, bytes, location.shared.check_time()) {
+        if let Err(error) = file.write_at(self.size.into(), bytes) {
             let removal = RemovalPermit::log_and_issue(
                 file.path(),
                 RemovalExtent::Bytes(self.size),

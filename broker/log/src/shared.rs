@@ -11,13 +11,12 @@
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use util::locks::lock;
 
 use crate::buffers::BufferPool;
-use crate::checked::CheckTime;
 use crate::disk::{DiskFile, StorageError};
 use crate::host::Host;
 use crate::tail::EvictionQueue;
@@ -36,7 +35,6 @@ pub struct SharedLogResources {
     files: Mutex<OpenFiles>,
     next_file_id: AtomicU64,
     next_guard: AtomicU64,
-    check_lifetime_ms: AtomicI64,
     allows_zero_copy: AtomicBool,
     pub(crate) tails: EvictionQueue,
     pub(crate) buffers: Arc<BufferPool>,
@@ -67,18 +65,11 @@ impl SharedLogResources {
             }),
             next_file_id: AtomicU64::new(0),
             next_guard: AtomicU64::new(1),
-            check_lifetime_ms: AtomicI64::new(0),
             allows_zero_copy: AtomicBool::new(true),
             tails: EvictionQueue::new(tail_bytes),
             buffers: Arc::new(BufferPool::new(tail_bytes)),
             retired: Mutex::default(),
         })
-    }
-
-    /// Sets for how long checked batches may be sent without another check
-    /// ([`crate::ZeroCopy::Checked`]). It starts at 0, which remembers no checks.
-    pub fn set_check_lifetime_ms(&self, lifetime_ms: i64) {
-        self.check_lifetime_ms.store(lifetime_ms, Ordering::Relaxed);
     }
 
     /// Sets by how many files the cache may exceed the size that it was created with, and closes any
@@ -101,12 +92,6 @@ impl SharedLogResources {
 
     pub(crate) fn allows_zero_copy(&self) -> bool {
         self.allows_zero_copy.load(Ordering::Relaxed)
-    }
-
-    /// The time of a check that is made now. `None` if checks are not remembered.
-    pub(crate) fn check_time(&self) -> Option<CheckTime> {
-        let lifetime_ms = self.check_lifetime_ms.load(Ordering::Relaxed);
-        (lifetime_ms > 0).then(|| CheckTime { now_ms: (self.host.monotonic_ms)(), lifetime_ms })
     }
 
     /// The bytes currently used to cache recently appended batches, across all partitions.

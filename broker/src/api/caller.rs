@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use kafka::Str;
 use metadata::BrokerId;
-use partition_log::ZeroCopy;
 use security::{Principal, Quotas, resolve_quota};
 use tokio::time::Instant;
 use util::locks;
@@ -30,8 +29,8 @@ pub struct ConnectionState {
     /// The listener that accepted the connection. Responses contain the endpoints of this listener.
     pub listener: Arc<str>,
     pub address: SocketAddr,
-    /// Which batches may be sent to a consumer straight from their file. `None` with TLS.
-    pub zero_copy: Option<ZeroCopy>,
+    /// Whether batches may be sent to a consumer straight from their file, and so unchecked.
+    pub is_zero_copy: bool,
     /// See [`Self::on_next_request_arrived`].
     has_next_request: AtomicBool,
     fetch_session: Mutex<Option<Box<ConnectionSession>>>,
@@ -55,7 +54,7 @@ impl ConnectionState {
         Self {
             listener,
             address,
-            zero_copy: None,
+            is_zero_copy: false,
             has_next_request: AtomicBool::new(false),
             fetch_session: Mutex::default(),
             throttle: ConnectionThrottle::default(),

@@ -95,10 +95,6 @@ impl LogManager {
         self.options.threads_per_directory.max(1) * self.directories.len()
     }
 
-    pub fn set_check_lifetime_ms(&self, lifetime_ms: i64) {
-        self.options.shared.set_check_lifetime_ms(lifetime_ms);
-    }
-
     pub fn set_spare_descriptors(&self, count: usize) {
         self.options.shared.set_spare_descriptors(count);
     }

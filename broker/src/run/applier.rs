@@ -51,8 +51,6 @@ impl MetadataApplier {
             }
             if first || update.records.iter().any(|it| matches!(it, Record::Config(_))) {
                 let dynamic = dynamic_settings(settings, image, settings.node_id());
-                let lifetime_ms = dynamic.get(config::setting!("janus.fetch.check.expiration.ms"));
-                self.broker.replicas.logs().set_check_lifetime_ms(lifetime_ms);
                 self.broker.tiers.configure(&dynamic);
                 let sizes = sizing::format_threads_and_budgets(&dynamic);
                 if sizes != logged_sizes {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{SecurityProtocol, setting};
-use partition_log::ZeroCopy;
 use security::Principal;
 use socket2::SockRef;
 use tls::{HandshakeLimiter, HandshakeSlot, Stream};
@@ -91,9 +90,8 @@ pub(super) async fn serve(bound: BoundListener, broker: Arc<Broker>, quota: Arc<
         let Some(config) = broker.network.config().listeners.get(&*name).cloned() else { continue };
         let handshake = handshakes.acquire_or_evict().await;
         let mut caller = ConnectionState::new(name.clone(), address);
-        let is_unchecked = broker.settings.get(config::setting!("janus.fetch.zero.copy.enable"));
-        let rule = if is_unchecked { ZeroCopy::Unchecked } else { ZeroCopy::Checked };
-        caller.zero_copy = config.security.tls.is_none().then_some(rule);
+        caller.is_zero_copy = config.security.tls.is_none()
+            && broker.settings.get(config::setting!("janus.fetch.zero.copy.enable"));
         let caller = Arc::new(caller);
         metrics.opened.increment();
         let accepted = AcceptedConnection {

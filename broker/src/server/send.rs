@@ -5,21 +5,17 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
 use kafka::{FileRegion, Piece};
 use socket2::SockRef;
 use tls::Stream;
 use tokio::io::{AsyncWrite, Interest};
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 
 use crate::limits::WRITE_SLICES;
 
 #[derive(Default)]
 pub(super) struct SendQueue {
     pieces: VecDeque<Piece>,
-    /// Reads the first piece into memory, because it may no longer be sent from its file.
-    reading: Option<JoinHandle<Option<Bytes>>>,
 }
 
 impl SendQueue {
@@ -32,30 +28,16 @@ impl SendQueue {
     }
 
     /// Writes the front of the queue to the socket, and returns the number of bytes sent. Returns 0
-    /// if the records of a zero-copy Fetch response were truncated or are corrupt.
+    /// if the records of a zero-copy Fetch response were truncated.
     pub(super) fn poll_send(
         &mut self,
         stream: &mut Stream,
         context: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
-        let sent = loop {
-            let Some(Piece::File(region)) = self.pieces.front() else {
-                break ready!(self.poll_send_memory(stream, context))?;
-            };
-            if self.reading.is_none()
-                && let Some(sent) = ready!(poll_send_file(stream, context, region))?
-            {
-                break sent;
-            }
-            let reading = self.reading.get_or_insert_with(|| {
-                let FileRegion { file, bytes } = (**region).clone();
-                crate::blocking::run(move || file.read_from(bytes.start))
-            });
-            let read = ready!(Pin::new(reading).poll(context));
-            self.reading = None;
-            let Ok(Some(bytes)) = read else { break 0 };
-            self.pieces[0] = Piece::Memory(bytes);
-        };
+        let sent = ready!(match self.pieces.front() {
+            Some(Piece::File(region)) => poll_send_file(stream, context, region),
+            _ => self.poll_send_memory(stream, context),
+        })?;
         self.consume(sent);
         Poll::Ready(Ok(sent))
     }
@@ -102,21 +84,19 @@ fn poll_send_header(
     })
 }
 
-/// `None` if the region may no longer be sent from its file.
+/// Sends nothing if the file no longer has the region.
 fn poll_send_file(
     stream: &Stream,
     context: &mut Context<'_>,
     FileRegion { file, bytes }: &FileRegion,
-) -> Poll<io::Result<Option<usize>>> {
+) -> Poll<io::Result<usize>> {
     let socket = stream.plaintext_socket().ok_or(io::Error::from(io::ErrorKind::Unsupported))?;
     let (mut position, len) = (bytes.start, (bytes.end - bytes.start) as usize);
     poll_write_with(socket, context, || {
-        if !file.is_sendable_from(position) {
-            return Ok(None);
+        if !file.is_sendable() {
+            return Ok(0);
         }
-        let sent = rustix::fs::sendfile(socket, file, Some(&mut position), len)?;
-        // Nothing is sent if the file has become shorter.
-        Ok((sent > 0).then_some(sent))
+        Ok(rustix::fs::sendfile(socket, file, Some(&mut position), len)?)
     })
 }
 

@@ -192,7 +192,7 @@ pub(super) async fn read_log(
     let fetched = led.replica.fetch(&fetch, None, monotonic_ms())?;
     let Some(planned) = fetched.data else { return Ok((read, batches)) };
     let FetchedRecords { records, aborted } =
-        log_read::LogRead { read: planned, aborts: fetched.aborts, from, zero_copy: None }
+        log_read::LogRead { read: planned, aborts: fetched.aborts, from, is_zero_copy: false }
             .execute()
             .await
             .ok_or_else(|| ReplicaError::Storage("the read has failed".into()))?

@@ -31,11 +31,8 @@ pub struct FileRegion {
 
 /// The file of one [`FileRegion`]. It may change while the region waits to be sent.
 pub trait RegionFile: AsFd + Send + Sync {
-    /// Whether the rest of the region, from `position` on, may be sent from the file now.
-    fn is_sendable_from(&self, position: u64) -> bool;
-
-    /// Reads the rest of the region, and may wait for the disk. `None` if its records are gone.
-    fn read_from(&self, position: u64) -> Option<Bytes>;
+    /// Whether the file still has the region's records.
+    fn is_sendable(&self) -> bool;
 }
 
 impl Debug for FileRegion {

@@ -1,4 +1,4 @@
-//! Tests consumers against a broker that sends records straight from the page cache.
+//! Tests that a broker sends records straight from the page cache, and so unchecked, only on request.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -7,12 +7,14 @@ use std::os::unix::fs::FileExt;
 
 use kafka::messages::FetchRequest;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
-use tests::{Cluster, with_cluster_in_any_mode};
+use tests::{Cluster, eventually, with_cluster_in_any_mode};
 
+use crate::storage::disks::evict;
 use crate::support::wire;
 
 const NO_TAIL_CACHE: &str = "janus.log.tail.cache.bytes=0";
-const CHECK_ONCE: &str = "janus.fetch.check.expiration.ms=600000";
+/// The files of older deployments have this key.
+const CHECK_EXPIRATION: &str = "janus.fetch.check.expiration.ms";
 const VERSION: i16 = 11;
 
 fn produce_lines(cluster: &Cluster, count: usize) -> String {
@@ -26,16 +28,42 @@ fn produce_lines(cluster: &Cluster, count: usize) -> String {
 
 #[test]
 fn consumers_get_every_record_from_regions_that_end_inside_a_batch() {
-    for setting in ["janus.fetch.zero.copy.enable=true", CHECK_ONCE] {
-        with_cluster_in_any_mode(&[setting, NO_TAIL_CACHE], |cluster| {
-            cluster.create_topic("orders", 1, &["segment.bytes=3000000"]);
-            let lines = produce_lines(cluster, 8000);
-            let read = cluster.kcat("-C -t orders -e -q -X check.crcs=true").run_successfully();
-            assert!(read == lines);
-            let read = cluster.janus("consume orders --from-beginning --max 8000");
-            assert!(read.run_successfully() == lines);
+    with_cluster_in_any_mode(&["janus.fetch.zero.copy.enable=true", NO_TAIL_CACHE], |cluster| {
+        cluster.create_topic("orders", 1, &["segment.bytes=3000000"]);
+        let lines = produce_lines(cluster, 8000);
+        let read = cluster.kcat("-C -t orders -e -q -X check.crcs=true").run_successfully();
+        assert!(read == lines);
+        let read = cluster.janus("consume orders --from-beginning --max 8000");
+        assert!(read.run_successfully() == lines);
+    });
+}
+
+#[test]
+fn a_corrupt_record_that_another_program_has_loaded_is_repaired_and_never_served() {
+    let expiration = format!("{CHECK_EXPIRATION}=600000");
+    with_cluster_in_any_mode(&[&expiration, NO_TAIL_CACHE], |cluster| {
+        cluster.allow_logged_error("corrupt data in");
+        cluster.janus_json(&format!("config set broker default {expiration}"));
+        cluster.create_topic("orders", 1, &[]);
+        let lines: String = (0..500).map(|it| format!("pay {it:03} {:0990}\n", 0)).collect();
+        cluster.kcat("-P -t orders -X batch.num.messages=30").input(&*lines).run_successfully();
+        let leader = cluster.wait_for_leader("orders", 0);
+        let path = cluster.log_dir(leader).join("orders-0/00000000000000000000.log");
+        let intact = std::fs::read(&path).unwrap();
+        let position = intact.windows(7).position(|it| it == b"pay 100").unwrap();
+        let segment = File::options().write(true).open(&path).unwrap();
+        segment.write_all_at(b"pay 900", position as u64).unwrap();
+        evict(&segment);
+        // As a backup does, load the pages from the disk without the broker's knowledge.
+        assert!(std::fs::read(&path).unwrap() != intact);
+
+        let read = cluster.kcat("-C -t orders -e -q -X check.crcs=false").run_successfully();
+        assert!(read == lines, "{:?}", read.lines().nth(100).map(|it| &it[..7]));
+        eventually("the batch is repaired", || {
+            (std::fs::read(&path).ok()? == intact).then_some(())
         });
-    }
+        cluster.janus_json(&format!("config unset broker default {CHECK_EXPIRATION}"));
+    });
 }
 
 /// Sends a Fetch request, and returns once its response has begun to arrive.
@@ -61,8 +89,8 @@ fn finish_fetch(mut stream: TcpStream) -> (Vec<u8>, bool) {
 }
 
 #[test]
-fn a_batch_that_is_corrupt_on_disk_reaches_no_consumer_after_its_pages_are_evicted() {
-    with_cluster_in_any_mode(&[CHECK_ONCE, NO_TAIL_CACHE], |cluster| {
+fn a_batch_that_changes_on_disk_while_its_response_is_sent_reaches_no_consumer() {
+    with_cluster_in_any_mode(&[NO_TAIL_CACHE], |cluster| {
         cluster.allow_logged_error("corrupt data in");
         cluster.allow_logged_error("cannot repair");
         cluster.janus_json("topics create orders --partitions 1 --replication-factor 1");
@@ -73,22 +101,13 @@ fn a_batch_that_is_corrupt_on_disk_reaches_no_consumer_after_its_pages_are_evict
         let path = cluster.log_dir(leader).join("orders-0/00000000000000000000.log");
         let segment = File::options().read(true).write(true).open(path).unwrap();
         let is_served = |it: &[u8]| it.windows(5).any(|it| it == b"wrong");
-        let read_neighbor = || assert!(finish_fetch(begin_fetch(&address, 29_000, 100_000)).1);
 
         // The sockets hold only the start of such a response while its consumer does not read.
         let (intact, _) = finish_fetch(begin_fetch(&address, 0, 35_000_000));
         let slow = begin_fetch(&address, 0, 35_000_000);
-        page_cache::evict(&segment).unwrap();
-        read_neighbor();
-        assert!(finish_fetch(slow) == (intact, true));
-
-        finish_fetch(begin_fetch(&address, 0, 35_000_000));
-        let slow = begin_fetch(&address, 0, 35_000_000);
         segment.write_all_at(b"wrong", 30_000_000).unwrap();
-        page_cache::evict(&segment).unwrap();
-        read_neighbor();
-        let (response, is_whole) = finish_fetch(slow);
-        assert!(!is_whole && !is_served(&response));
+        evict(&segment);
+        assert!(finish_fetch(slow) == (intact, true));
         for offset in (29_000..30_000).step_by(50) {
             assert!(!is_served(&finish_fetch(begin_fetch(&address, offset, 1 << 20)).0));
         }

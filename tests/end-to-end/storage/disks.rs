@@ -200,11 +200,17 @@ fn corrupt_byte_at(cluster: &Cluster, broker: i64, partition: &str, mut position
                 let mut byte = [0];
                 file.read_exact_at(&mut byte, position).unwrap();
                 file.write_all_at(&[byte[0] ^ 0x40], position).unwrap();
-                return page_cache::evict(&file).unwrap();
+                return evict(&file);
             }
         }
     }
     panic!("the log of {partition} is too short");
+}
+
+/// Writes a file's pages to the disk and evicts them, so that the next read comes from the disk.
+pub(crate) fn evict(file: &File) {
+    file.sync_data().unwrap();
+    rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
 }
 
 /// Settings for small segments, so that most records are in rolled segments and soon read from
@@ -212,16 +218,9 @@ fn corrupt_byte_at(cluster: &Cluster, broker: i64, partition: &str, mut position
 const SMALL_AND_COLD: [&str; 2] =
     ["log.segment.bytes=1048576", "replica.high.watermark.checkpoint.interval.ms=100"];
 
-/// Runs a test with brokers that check every read, and with the setting of a new deployment.
-fn with_checks_repeated_and_remembered(test: impl Fn(&Cluster)) {
-    with_cluster(&SMALL_AND_COLD, &test);
-    let remembered = ["janus.fetch.check.expiration.ms=600000"];
-    with_cluster_in_any_mode(&[&SMALL_AND_COLD[..], &remembered].concat(), &test);
-}
-
 #[test]
 fn a_corrupt_batch_is_never_served_and_is_repaired_from_another_replica() {
-    with_checks_repeated_and_remembered(|cluster| {
+    with_cluster(&SMALL_AND_COLD, |cluster| {
         cluster.allow_logged_error("corrupt data in");
         cluster.create_topic("orders", 1, &[]);
         let written = lines("orders", 50_000);
@@ -279,7 +278,7 @@ fn the_scrubber_alone_repairs_ten_batches_on_each_replica() {
 
 #[test]
 fn a_corrupt_batch_of_a_sole_replica_is_an_error_and_other_batches_are_served() {
-    with_checks_repeated_and_remembered(|cluster| {
+    with_cluster(&SMALL_AND_COLD, |cluster| {
         cluster.allow_logged_error("corrupt data in");
         cluster.allow_logged_error("cannot repair");
         cluster.janus_json("topics create orders --partitions 1 --replication-factor 1");
@@ -447,7 +446,10 @@ fn a_slow_disk_delays_only_producers() {
     // Long sessions, so that a stalled test machine does not get a broker fenced.
     let long_sessions = ["broker.session.timeout.ms=10000", "zookeeper.session.timeout.ms=10000"];
     with_cluster(&long_sessions, |cluster| {
-        cluster.janus_json("topics create written --partitions 1 --replication-factor 1");
+        // Without syncs, each record is acknowledged before the next one is written.
+        cluster.janus_json(
+            "topics create written --partitions 1 --replication-factor 1 --config flush.messages=1000",
+        );
         cluster.janus_json("topics create read --partitions 3 --replication-factor 1");
         let broker = cluster.wait_for_leader("written", 0);
         let partition = (0..3).find(|it| cluster.wait_for_leader("read", *it) == broker).unwrap();

@@ -47,11 +47,9 @@ fn a_quick_run_measures_and_leaves_nothing_behind() {
             assert!(figure.is_some_and(|figure| figure > 0.0), "{scenario} {metric}: {row:?}");
         }
         let settings = report["settings"].to_string();
-        assert!(settings.contains("janus.fetch.check.expiration.ms=600000"), "{settings}");
-        assert!(
-            !settings.contains("flush.at.min.isr") && !settings.contains("secret"),
-            "{settings}"
-        );
+        for absent in ["flush", "janus.fetch", "secret"] {
+            assert!(!settings.contains(absent), "{settings}");
+        }
         let left: Vec<_> = std::fs::read_dir(temporary.path()).unwrap().collect();
         assert!(left.is_empty(), "{left:?}");
     }

@@ -5,7 +5,7 @@ use anyhow::Result;
 use crate::cluster::{AdjustableCluster, Cluster};
 use crate::load::{LoadSpec, flush_dirty_pages, quantile_ms};
 use crate::scenario::{Compression, Metric, Scenario};
-use crate::workload::{Measurement, SYNCED, WorkloadSizes, load_of};
+use crate::workload::{Measurement, SYNCED, UNSYNCED, WorkloadSizes, load_of};
 
 const SYNC_DELAY_MS: u32 = 2;
 const SYNCED_PARTITIONS: i32 = 48;
@@ -90,7 +90,7 @@ pub(crate) async fn measure_slow_syncs(
         topic_settings: SYNCED,
         ..fixed_rate_load(1_000, sizes)
     };
-    let unsynced = fixed_rate_load(500, sizes);
+    let unsynced = LoadSpec { topic_settings: UNSYNCED, ..fixed_rate_load(500, sizes) };
     let alone = unsynced.run_on_new_topic(&bootstrap, servers.clone()).await?;
     let topics = [synced.create_topic(&bootstrap).await?, unsynced.create_topic(&bootstrap).await?];
     flush_dirty_pages().await?;

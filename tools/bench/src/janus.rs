@@ -1,5 +1,5 @@
 //! The Janus cluster to benchmark, in ZooKeeper or raft mode. It is a local cluster like the one
-//! that `janus up` creates, but with the servers' built-in defaults, which are Kafka's.
+//! that `janus up` creates, but with the servers' built-in defaults.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,9 +13,6 @@ use local_cluster::{StartResult, UpOptions, find_binaries_directory};
 
 use crate::cluster::{AdjustableCluster, Cluster, signal_all};
 use crate::probe;
-
-/// The setting that lets a broker send checked records without a copy.
-pub(crate) const CHECK_EXPIRATION: &str = "janus.fetch.check.expiration.ms";
 
 /// A cluster of Janus: three brokers and three controllers, in ZooKeeper mode with three
 /// ZooKeepers.
@@ -33,7 +30,7 @@ pub struct Janus {
 }
 
 impl Janus {
-    /// Configures a cluster without starting it. `settings` override Kafka's defaults.
+    /// Configures a cluster without starting it. `settings` override the built-in defaults.
     pub fn new(
         mode: Mode,
         settings: &[(String, String)],
@@ -41,12 +38,9 @@ impl Janus {
     ) -> Result<Self> {
         find_binaries_directory()?;
         let has_custom_threads = settings.iter().any(|it| it.0 == "num.network.threads");
-        // Read as a new deployment does.
-        let reads = (CHECK_EXPIRATION.to_owned(), "600000".to_owned());
-        let settings = [reads].into_iter().chain(settings.iter().cloned()).collect();
         Ok(Self {
             mode,
-            settings,
+            settings: settings.to_vec(),
             has_custom_threads,
             security,
             read_settings: BTreeSet::new(),

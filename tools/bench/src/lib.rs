@@ -52,7 +52,6 @@ pub use kafka::Kafka;
 pub use report::{FailedMeasurement, MetricRow, Report, Verdict};
 pub use scale::ScaleReport;
 pub use scenario::{
-    Compression, GrowthDimension, PerformanceTargets, PreEncodedWorkload, QueueWorkload,
-    ReadChecks, Scenario,
+    Compression, GrowthDimension, PerformanceTargets, PreEncodedWorkload, QueueWorkload, Scenario,
 };
 pub use schedule::{Options, run};

@@ -16,7 +16,7 @@ use crate::load::unique_topic_name;
 use crate::machine::CpuMeter;
 use crate::probe::{BenchmarkTopic, TopicCleanup, fetch_topic_metadata};
 use crate::scenario::Metric;
-use crate::workload::Measurement;
+use crate::workload::{Measurement, UNSYNCED};
 
 const TRIALS: u32 = 30;
 /// Lets the long request arrive first.
@@ -64,7 +64,9 @@ async fn overtaking_percent(
     settings: &[(&str, &str)],
     batch: Bytes,
 ) -> Result<f64> {
-    let topic = BenchmarkTopic::create(bootstrap, &unique_topic_name(), 1, settings).await?;
+    // Any request would overtake one that waits for a sync.
+    let settings = [settings, UNSYNCED].concat();
+    let topic = BenchmarkTopic::create(bootstrap, &unique_topic_name(), 1, &settings).await?;
     let metadata = fetch_topic_metadata(bootstrap, topic.name()).await?;
     let described = metadata.topics.first().context("the Metadata response is empty")?;
     let is_leader = |id| described.partitions.iter().any(|it| it.leader_id == id);

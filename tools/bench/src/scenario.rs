@@ -26,21 +26,10 @@ pub enum GrowthDimension {
     Segments,
 }
 
-/// When a Janus broker checks the batches that it reads. Kafka never does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadChecks {
-    /// They are still checked from when they were written.
-    Remembered,
-    /// Their checks have expired, as those of old records have.
-    Expired,
-    /// It remembers no checks, which is the built-in default.
-    Always,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PreEncodedWorkload {
     /// Measures the throughput of fetching a backlog from the page cache.
-    CatchUp(ReadChecks),
+    CatchUp,
     /// Produces 100-byte records in batches of 1,000.
     SmallRecords,
     /// Produces 1 KiB records in batches of 128.
@@ -58,15 +47,7 @@ impl PreEncodedWorkload {
 
     fn name_and_description(self) -> (&'static str, &'static str) {
         match self {
-            Self::CatchUp(ReadChecks::Remembered) => {
-                ("catch-up", "throughput of reads from the page cache")
-            }
-            Self::CatchUp(ReadChecks::Expired) => {
-                ("first-read", "throughput of the first read of old records from the page cache")
-            }
-            Self::CatchUp(ReadChecks::Always) => {
-                ("copied-read", "throughput of reads with janus.fetch.check.expiration.ms=0")
-            }
+            Self::CatchUp => ("catch-up", "throughput of reads from the page cache"),
             Self::SmallRecords => ("records", "rate of 100-byte records in batches of 1,000"),
             Self::Throughput => ("throughput", "throughput of 1 KiB records in batches of 128"),
             Self::Requests => ("requests", "rate of requests with one record"),
@@ -164,7 +145,7 @@ pub enum Scenario {
 
 impl Scenario {
     /// All scenarios, in report order.
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 36] = [
         Self::ColdStart,
         Self::Idle,
         Self::Throughput(Compression::Plain),
@@ -196,9 +177,7 @@ impl Scenario {
         Self::NeighborSlowDisk,
         Self::WideFetch,
         Self::Partitions,
-        Self::Replay(PreEncodedWorkload::CatchUp(ReadChecks::Remembered)),
-        Self::Replay(PreEncodedWorkload::CatchUp(ReadChecks::Expired)),
-        Self::Replay(PreEncodedWorkload::CatchUp(ReadChecks::Always)),
+        Self::Replay(PreEncodedWorkload::CatchUp),
         Self::Replay(PreEncodedWorkload::SmallRecords),
         Self::Replay(PreEncodedWorkload::Throughput),
         Self::Replay(PreEncodedWorkload::Requests),
@@ -207,6 +186,11 @@ impl Scenario {
 
     /// The scenarios named `name` or `name-*`. Empty for an unknown name.
     pub fn matching_name_or_prefix(name: &str) -> Vec<Self> {
+        // Every read is copied and checked, so these three measure the same.
+        let name = match name {
+            "replay-first-read" | "replay-copied-read" => "replay-catch-up",
+            name => name,
+        };
         let group = format!("{name}-");
         let all = Self::ALL.into_iter();
         all.filter(|it| it.to_string() == name || it.to_string().starts_with(&group)).collect()
@@ -455,6 +439,10 @@ mod tests {
         assert_eq!(Scenario::matching_name_or_prefix("latency").len(), 3);
         assert_eq!(Scenario::matching_name_or_prefix("latency-500"), [Scenario::Latency(500)]);
         assert!(Scenario::matching_name_or_prefix("through").is_empty());
+        for alias in ["replay-first-read", "replay-copied-read"] {
+            let catch_up = Scenario::Replay(PreEncodedWorkload::CatchUp);
+            assert_eq!(Scenario::matching_name_or_prefix(alias), [catch_up]);
+        }
         for scenario in Scenario::ALL {
             assert_eq!(Scenario::matching_name_or_prefix(&scenario.to_string()), [scenario]);
             assert!(!scenario.description().is_empty());

@@ -9,6 +9,7 @@ use crate::scenario::{Compression, MetricValues, Scenario};
 
 /// The settings of a topic that syncs before every acknowledgement.
 pub(crate) const SYNCED: &[(&str, &str)] = &[("flush.messages", "1")];
+pub(crate) const UNSYNCED: &[(&str, &str)] = &[("flush.messages", "9223372036854775807")];
 
 /// How many seconds without traffic make a cluster count as idle. Brokers evict their cache of
 /// recently appended records a few seconds after traffic stops, and jemalloc releases that memory

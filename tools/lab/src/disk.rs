@@ -129,7 +129,8 @@ pub(crate) fn flip_random_bit_in_log(
     file.read_exact_at(&mut byte, at)?;
     file.write_all_at(&[byte[0] ^ (1 << bit)], at)?;
     // A disk changes no cached page, and a broker may rely on that.
-    page_cache::evict(&file)?;
+    file.sync_data()?;
+    rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
     let name = segment.file_name().unwrap_or_default().to_string_lossy().into_owned();
     Ok(Some(format!("bit {bit} of byte {at} in {partition}/{name}")))
 }

@@ -1,17 +1,17 @@
 //! Finds the bytes of a disk read in the page cache, so that the kernel can send them from there.
+//!
+//! The kernel may load a page again from a faulty disk at any time, so no check would hold for the bytes
+//! that it sends. They are unchecked, and only `janus.fetch.zero.copy.enable` asks for them.
 
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::Bytes;
 use records::HEADER_BYTES;
 
 use super::{BatchCursor, COLD_BYTES_MAX, DiskRead, FirstBatch, Search, SegmentExtent};
-use crate::checked::CheckTime;
-use crate::disk::ReadMode;
-use crate::shared::SharedLogResources;
+use crate::disk::{DiskFile, ReadMode};
 
 /// The minimum size of a zero-copy read. A smaller one is cheaper to copy.
 const REGION_BYTES_MIN: u32 = 64 << 10;
@@ -19,42 +19,19 @@ const REGION_BYTES_MIN: u32 = 64 << 10;
 const SEARCH_BYTES: usize = 4096 + HEADER_BYTES;
 /// Reading the header of a batch of this size costs less than sending half of it in vain.
 const LARGE_BATCH_BYTES: usize = 32 << 10;
-/// For how long a region's pages are taken to be still cached.
-const RESIDENCY_MS: i64 = 10;
-
-/// Whether the broker checks the CRCs of the record batches in a zero-copy read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ZeroCopy {
-    /// The broker checks no CRC, and leaves that to the consumer.
-    Unchecked,
-    /// The broker has checked the CRCs of the copy in the page cache, within the last
-    /// `janus.fetch.check.expiration.ms`.
-    Checked,
-}
 
 /// The byte range of a segment's `.log` file that a Fetch response sends with `sendfile`. It starts
 /// with a whole record batch, and may end with a partial one.
 #[derive(Debug)]
 pub struct SegmentRegion {
-    extent: SegmentExtent,
+    file: Arc<DiskFile>,
     bytes: Range<u32>,
-    base_offset: i64,
     is_truncated: Arc<AtomicBool>,
-    /// `None` for [`ZeroCopy::Unchecked`].
-    check: Option<RegionCheck>,
-}
-
-#[derive(Debug)]
-struct RegionCheck {
-    shared: Arc<SharedLogResources>,
-    /// Whether the region was read and verified for this send.
-    is_new: bool,
-    resident_ms: i64,
 }
 
 impl AsFd for SegmentRegion {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.extent.file.as_fd()
+        self.file.as_fd()
     }
 }
 
@@ -63,38 +40,10 @@ impl SegmentRegion {
         self.bytes.start.into()..self.bytes.end.into()
     }
 
-    /// How many bytes were read to verify the region.
-    pub fn verified_bytes(&self) -> usize {
-        if self.check.as_ref().is_some_and(|it| it.is_new) { self.bytes.len() } else { 0 }
-    }
-
-    /// Whether the file still has what was checked, from `position` to the end of the region. If
-    /// not, [`Self::read_again`] may have it.
-    pub fn is_sendable_from(&self, position: u64) -> bool {
-        let holds = |it: &RegionCheck| {
-            let Some(time) = it.shared.check_time() else { return false };
-            // Ask the kernel first, because a read forgets the checks before it loads a page.
-            (time.now_ms - it.resident_ms < RESIDENCY_MS
-                || page_cache::is_resident(self.as_fd(), position..self.bytes.end.into()))
-                && self.extent.checked_until(position as u32, time) >= self.bytes.end
-        };
-        !self.is_truncated.load(Ordering::Acquire) && self.check.as_ref().is_none_or(holds)
-    }
-
-    /// Reads and verifies the whole region, and may wait for the disk. `None` if it is corrupt, or
-    /// if the log was truncated, because other records may have replaced its own.
-    pub fn read_again(&self) -> Option<Bytes> {
-        let is_truncated = || self.is_truncated.load(Ordering::Acquire);
-        if is_truncated() {
-            return None;
-        }
-        let (Range { start, end }, len) = (self.bytes.clone(), self.bytes.len());
-        let (extent, mode) = (&self.extent, ReadMode::Blocking);
-        let mut cursor =
-            BatchCursor::new(extent, mode, self.base_offset, start, len + HEADER_BYTES).ok()?;
-        let bytes = (cursor.bytes.len() >= len).then(|| cursor.bytes.slice(..len))?;
-        let is_valid = matches!(cursor.verify(self.base_offset, end), (end, None) if end > start);
-        (is_valid && !is_truncated()).then_some(bytes)
+    /// Whether the log was truncated since the read was planned. Other records may have replaced
+    /// those of the region.
+    pub fn is_truncated(&self) -> bool {
+        self.is_truncated.load(Ordering::Acquire)
     }
 }
 
@@ -104,16 +53,11 @@ impl DiskRead {
     ///
     /// Returns `None` if the read is small or not in the page cache, and after an offset gap or any
     /// error. The caller then falls back to [`Self::execute`].
-    pub fn zero_copy_region(&self, rule: ZeroCopy) -> Option<SegmentRegion> {
+    pub fn zero_copy_region(&self) -> Option<SegmentRegion> {
         let extent = self.extents.first().filter(|_| self.shared.allows_zero_copy())?;
         let mode = ReadMode::CachedOnly(&self.shared.buffers);
-        let time = match rule {
-            ZeroCopy::Unchecked => None,
-            ZeroCopy::Checked => Some(self.shared.check_time()?),
-        };
-        let generation = extent.file.checked()?.generation();
         let entry = extent.start.execute_with(mode).ok()?;
-        let Search::Found(FirstBatch { mut cursor, header, passed }) =
+        let Search::Found(FirstBatch { mut cursor, header, .. }) =
             self.find_first_batch(extent, entry, mode, SEARCH_BYTES).ok()?
         else {
             return None;
@@ -124,34 +68,12 @@ impl DiskRead {
         if header.base_offset > self.bounds.from || end_max < end_min {
             return None;
         }
-        let (end, check) = match time {
-            None => {
-                extent.file.read_with(mode, (end_max - 1).into(), 1).ok()?;
-                (cursor.end_without_partial_large_batch(end_max)?, None)
-            }
-            Some(time) => {
-                let known = extent.checked_until(start, time).min(end_max);
-                let is_new = known < end_min;
-                let end = if is_new {
-                    let (end, None) = cursor.verify(passed, end_max) else { return None };
-                    let mut checked = extent.file.checked()?;
-                    (checked.generation() == generation).then(|| checked.add(start..end, time))?;
-                    end
-                } else {
-                    let bytes = start.into()..known.into();
-                    page_cache::is_resident(extent.file.as_fd(), bytes).then_some(())?;
-                    cursor.end_without_partial_large_batch(known)?
-                };
-                let shared = self.shared.clone();
-                (end, Some(RegionCheck { shared, is_new, resident_ms: time.now_ms }))
-            }
-        };
+        extent.file.read_with(mode, (end_max - 1).into(), 1).ok()?;
+        let end = cursor.end_without_partial_large_batch(end_max)?;
         (end > start).then(|| SegmentRegion {
-            extent: extent.clone(),
+            file: extent.file.clone(),
             bytes: start..end,
-            base_offset: header.base_offset,
             is_truncated: self.is_truncated.clone(),
-            check,
         })
     }
 
@@ -183,11 +105,5 @@ impl BatchCursor<'_> {
             }
         }
         Some(end)
-    }
-}
-
-impl SegmentExtent {
-    fn checked_until(&self, position: u32, time: CheckTime) -> u32 {
-        self.file.checked().map_or(position, |it| it.checked_until(position, time))
     }
 }

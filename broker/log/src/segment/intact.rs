@@ -61,10 +61,6 @@ impl IntegrityScanner {
         self.file.check_readable(bytes)
     }
 
-    pub(crate) fn forget_checks_of_file(&self) {
-        self.file.forget_checks();
-    }
-
     /// See [`Scanner::check_was_readable_from`].
     pub(crate) fn check_was_readable_from(&self, position: u32) -> Result<(), StorageError> {
         self.scan.check_was_readable_from(position)

@@ -324,8 +324,8 @@ impl PartitionReader<'_> {
             return Err(ReadOutcome::Served);
         }
         // Followers get only batches that were just checked, so that no corrupt one is replicated.
-        let zero_copy = self.context.caller.zero_copy.filter(|_| !self.reader.is_follower());
-        Ok((LogRead { read, aborts: fetched.aborts, from, zero_copy }, fetched.has_more))
+        let is_zero_copy = self.context.caller.is_zero_copy && !self.reader.is_follower();
+        Ok((LogRead { read, aborts: fetched.aborts, from, is_zero_copy }, fetched.has_more))
     }
 
     fn add_records(

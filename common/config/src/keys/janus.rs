@@ -31,7 +31,7 @@ table! {
     "janus.probe.brokers.on.takeover": boolean = "true", controller;
     /// Whether the controller replaces replicas that stay unusable, because their broker is absent or
     /// their disk is full or has failed.
-    "janus.healing.enable": boolean = "false", both, cluster_wide;
+    "janus.healing.enable": boolean = "true", both, cluster_wide;
     /// Time that a replica must be unusable before it is replaced.
     "janus.healing.delay.ms": long = "1800000", at_least(0), both, cluster_wide;
     /// Healing waits while a larger share of the brokers is absent. One broker is always allowed.
@@ -69,16 +69,15 @@ table! {
     /// Shortest time between the starts of two passes over all logs in search of corrupt batches.
     "janus.log.scrub.interval.ms": long = "86400000", at_least(100), broker, cluster_wide;
     /// Default of the topic setting janus.flush.at.min.isr.
-    "janus.log.flush.at.min.isr": boolean = "false", broker, cluster_wide;
+    "janus.log.flush.at.min.isr": boolean = "true", broker, cluster_wide;
     /// Time that a partition waits for more records before a sync that flush.messages requires. Saves
     /// disk operations and adds latency.
     "janus.log.flush.linger.ms": long = "0", between(0, 1000), broker, cluster_wide;
     /// Sends older records to consumers straight from the page cache, on listeners without TLS. The broker
     /// then does not check their CRC, so consumers must set check.crcs=true.
     "janus.fetch.zero.copy.enable": boolean = "false", broker;
-    /// For how long records that the broker has written or checked are sent to consumers straight from the
-    /// page cache, on listeners without TLS. With 0, it checks every read. New deployments set 600000.
-    "janus.fetch.check.expiration.ms": long = "0", at_least(0), broker, cluster_wide;
+    /// The broker checks every read, whatever the value. Only janus.fetch.zero.copy.enable skips the check.
+    "janus.fetch.check.expiration.ms": long = "0", at_least(0), broker, cluster_wide, unused;
     /// Memory for the newest records of all partitions. The default is at most 1/64 of the memory limit.
     "janus.log.tail.cache.bytes": long = "33554432", at_least(0), broker;
     /// Total size of unread responses beyond which each connection is limited to 1 MiB. The default

@@ -314,7 +314,10 @@ fn key_definitions_are_unique_and_have_valid_defaults() {
         if let Some(default) = key.default.filter(|it| !it.is_empty()) {
             assert_eq!(key.validate(default), Ok(()), "{}", key.name);
         }
-        assert!(key.name.starts_with("janus.") <= (key.usage == KeySupport::Used), "{}", key.name);
+        // Files that earlier releases wrote have this key.
+        let is_own =
+            key.name.starts_with("janus.") && key.name != "janus.fetch.check.expiration.ms";
+        assert!(is_own <= (key.usage == KeySupport::Used), "{}", key.name);
     }
     for key in topic_keys() {
         assert_eq!(key.scope, Scope::Topic);

@@ -11,7 +11,6 @@ mod topic;
 
 use std::time::{Duration, Instant};
 
-use admin_client::{Change, Client, Resource};
 use anyhow::Result;
 use tokio::task::JoinSet;
 
@@ -19,11 +18,10 @@ use self::client::{ConnectionPartitions, PreEncodedBatch, ProduceLimit};
 use self::cores::CoreAllocation;
 use self::topic::Topic;
 use crate::cluster::Cluster;
-use crate::janus::CHECK_EXPIRATION;
 use crate::machine::{CpuMeter, CpuUsage, tick_s};
 use crate::pages::{BYTES_PER_SENT_BYTE, PrefaultedPages};
 use crate::probe::TopicCleanup;
-use crate::scenario::{Metric, MetricValues, PreEncodedWorkload, ReadChecks};
+use crate::scenario::{Metric, MetricValues, PreEncodedWorkload};
 use crate::workload::{Measurement, WorkloadSizes};
 
 /// A bulk measurement adds up the bytes and times of this many topics. One topic takes only about
@@ -110,14 +108,10 @@ pub(crate) async fn measure(
         (Metric::lower_is_better("server CPU per GB", "CPU s"), usage.servers_s * 1e9 / bytes);
     let each_us = usage.servers_s * 1e6 / records;
     let each = (Metric::lower_is_better("server CPU each", "us"), each_us);
-    let read = |cpu_share: f64| (per_gb.0.with_required_ratio(1.0 / cpu_share), per_gb.1);
     let mut values = match kind {
-        PreEncodedWorkload::CatchUp(ReadChecks::Remembered) => {
-            vec![rate("throughput", "MB/s", 1.0, bytes / 1e6), read(0.7)]
-        }
-        PreEncodedWorkload::CatchUp(checks) => vec![
-            (Metric::higher_is_better("throughput", "MB/s"), bytes / 1e6 / usage.wall_s),
-            if checks == ReadChecks::Expired { read(1.4) } else { per_gb },
+        PreEncodedWorkload::CatchUp => vec![
+            rate("throughput", "MB/s", 1.0, bytes / 1e6),
+            (per_gb.0.with_required_ratio(1.0 / 0.7), per_gb.1),
         ],
         PreEncodedWorkload::Throughput => {
             vec![rate("throughput", "MB/s", 2.5, bytes / 1e6), per_gb]
@@ -139,7 +133,7 @@ pub(crate) async fn measure(
     };
     let client_s = usage.client_s.max(tick_s());
     values.push(match kind {
-        PreEncodedWorkload::CatchUp(_) | PreEncodedWorkload::Throughput => {
+        PreEncodedWorkload::CatchUp | PreEncodedWorkload::Throughput => {
             (Metric::lower_is_better("client CPU per GB", "CPU s"), client_s * 1e9 / bytes)
         }
         _ => (Metric::lower_is_better("client CPU each", "us"), client_s * 1e6 / records),
@@ -153,7 +147,7 @@ pub(crate) async fn measure(
 /// The size of a record's value, and the records in a batch.
 fn batch_shape(kind: PreEncodedWorkload) -> (usize, u64) {
     match kind {
-        PreEncodedWorkload::CatchUp(_) | PreEncodedWorkload::Throughput => (1024, 128),
+        PreEncodedWorkload::CatchUp | PreEncodedWorkload::Throughput => (1024, 128),
         PreEncodedWorkload::SmallRecords => (100, 1000),
         PreEncodedWorkload::Requests | PreEncodedWorkload::Replication => (100, 1),
     }
@@ -170,14 +164,14 @@ async fn compare_with_floor(
     let bulk = sizes.throughput_records * 1024 / batch_bytes as u64;
     let multiple = Metric::lower_is_better("multiple of that floor", "times");
     let (batches, passes, multiple) = match kind {
-        PreEncodedWorkload::CatchUp(_) => (bulk, READ_PASSES, multiple),
+        PreEncodedWorkload::CatchUp => (bulk, READ_PASSES, multiple),
         PreEncodedWorkload::Throughput => (bulk, 1, multiple.with_absolute_limit(1.3)),
         PreEncodedWorkload::SmallRecords => (bulk, 1, multiple.with_absolute_limit(1.6)),
         PreEncodedWorkload::Requests => (sizes.throughput_records / 4, 1, multiple),
         PreEncodedWorkload::Replication => return Ok(Vec::new()),
     };
     let floor_s = tokio::task::spawn_blocking(move || match kind {
-        PreEncodedWorkload::CatchUp(_) => {
+        PreEncodedWorkload::CatchUp => {
             floor::fetch_cpu_seconds(batches * batch_bytes as u64, passes)
         }
         _ => floor::produce_cpu_seconds(batch_bytes, batches as usize),
@@ -188,18 +182,6 @@ async fn compare_with_floor(
         _ => (Metric::lower_is_better("floor per record", "us"), floor_s * 1e6),
     };
     Ok(vec![floor, (multiple, record_s / floor_s)])
-}
-
-/// Overrides for how long a Janus cluster remembers that it has checked a batch.
-async fn set_read_checks(cluster: &mut dyn Cluster, checks: ReadChecks) -> Result<()> {
-    let change = match checks {
-        _ if cluster.as_adjustable().is_none() => return Ok(()),
-        ReadChecks::Remembered => Change::Unset(CHECK_EXPIRATION.into()),
-        ReadChecks::Expired => Change::Set(CHECK_EXPIRATION.into(), "100".into()),
-        ReadChecks::Always => Change::Set(CHECK_EXPIRATION.into(), "0".into()),
-    };
-    let mut client = Client::connect(&cluster.bootstrap()?).await?;
-    client.alter_configs(&Resource::broker_default(), &[change]).await
 }
 
 struct WorkloadTotals {
@@ -217,10 +199,6 @@ async fn run_workload_on_new_topic(
 ) -> Result<WorkloadTotals> {
     let (value_bytes, batch_records) = batch_shape(kind);
     let seconds = if batch_records == 1 { sizes.requests_s / 2 } else { sizes.seconds_max };
-    match kind {
-        PreEncodedWorkload::CatchUp(checks) => set_read_checks(cluster, checks).await?,
-        _ => set_read_checks(cluster, ReadChecks::Remembered).await?,
-    }
     let batch = PreEncodedBatch::new(value_bytes, batch_records)?;
     let (topic, assignments) = Topic::create(&cluster.bootstrap()?, replicas).await?;
     let bytes = sizes.throughput_records * 1024 / assignments.len() as u64;
@@ -235,7 +213,7 @@ async fn run_workload_on_new_topic(
     }
     let (mut assignments, mut usage) = run_clients_and_measure_cpu(cluster, writers).await?;
     let mut passes = 1;
-    if matches!(kind, PreEncodedWorkload::CatchUp(_)) {
+    if kind == PreEncodedWorkload::CatchUp {
         let reader = |assignment: ConnectionPartitions| {
             let batch = batch.clone();
             move || {
