@@ -49,6 +49,7 @@ impl ServerArguments {
         }
         let server =
             ServerConfig::load_to_run(role, &self.file, &self.overrides, config::environment());
+        let server = server.and_then(|it| it.settings.require_directory(role).map(|()| it));
         let server = server.map_err(|errors| {
             eprintln!("{errors}");
             ExitCode::from(2)

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::loader::Loader;
 use crate::purpose::Purpose;
 use crate::settings::expect_server_key;
-use crate::{ConfigErrors, Listeners, Settings, Source, host_name, restart, setting};
+use crate::{ConfigErrors, Listeners, Settings, Source, directory, host_name, restart, setting};
 
 /// Which binary reads the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,6 +139,38 @@ impl ServerConfig {
         }
         settings.warnings.extend(ineffective);
         Ok(listeners.map(|listeners| Self { settings, listeners, startup_inputs: None }))
+    }
+}
+
+impl Settings {
+    /// Whether the server has log directories: those that the user has chosen, or the default one if
+    /// its data is there already.
+    pub(crate) fn has_log_dirs(&self) -> bool {
+        let is_own = |path: &PathBuf| match directory::read_identity(path) {
+            Ok(identity) => identity.is_some_and(|(_, node_id)| node_id == self.node_id()),
+            // Opening the directory reports what is wrong with it.
+            Err(_) => true,
+        };
+        self.names_log_dirs() || !self.is_for_this_machine() || self.log_dirs().iter().any(is_own)
+    }
+
+    /// Whether `log.dirs` or `log.dir` is set.
+    pub fn names_log_dirs(&self) -> bool {
+        self.is_set(setting!("log.dirs")) || self.is_set(setting!("log.dir"))
+    }
+
+    /// Fails if a new server with this role would store its data in the default directory.
+    pub fn require_directory(&self, role: Role) -> Result<(), ConfigErrors> {
+        let has_own = role == Role::Controller && self.is_set(setting!("metadata.log.dir"));
+        if has_own || self.has_log_dirs() {
+            return Ok(());
+        }
+        let reason = format!(
+            "log.dirs is not set, and a new server does not use {}, which the system may erase",
+            self.log_dirs()[0].display()
+        );
+        let suggestion = "name a permanent directory, such as log.dirs=/var/lib/janus";
+        Err(ConfigErrors { errors: vec![self.error_at_key("log.dirs", reason, suggestion)] })
     }
 }
 

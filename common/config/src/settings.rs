@@ -242,6 +242,12 @@ impl Settings {
         T::parse(self.raw_value(setting))
     }
 
+    /// Like [`Self::get`], but `None` instead of the default.
+    pub fn get_if_set<T: SettingType>(&self, setting: Setting<T>) -> Option<T::Parsed<'_>> {
+        let key: &'static Key = setting.into();
+        self.is_set(key).then(|| T::parse(self.raw_value(key)))
+    }
+
     /// The unparsed value of a key, if it has one. Sensitive values are not masked.
     pub fn raw_value(&self, key: impl Into<&'static Key>) -> Option<&str> {
         self.value_and_source(key.into().for_reading()).map(|(value, _)| value)
@@ -327,7 +333,7 @@ impl Settings {
 
     /// The log directories, plus the metadata directory if it is separate.
     pub fn storage_dirs(&self) -> Vec<PathBuf> {
-        let mut directories = self.log_dirs();
+        let mut directories = if self.has_log_dirs() { self.log_dirs() } else { Vec::new() };
         let metadata = self.metadata_log_dir();
         if !directories.contains(&metadata) {
             directories.push(metadata);

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
 use config::directory::{self, FormattedDirectory, RESTORE_MARKER};
-use config::{Settings, setting};
+use config::{Role, Settings, setting};
 use metadata::backup::RestoredMetadata;
 use metadata::switch::{FIRST_GENERATION, StoreHint};
 use metadata::{ModeRecord, OFFSETS_TOPIC, Partition, Record, StoreLocation, identity};
@@ -55,6 +55,8 @@ impl<'a> RestorePlan<'a> {
     ) -> Result<Self> {
         let controller = servers.controller.as_ref().map(ServerFile::load).transpose()?;
         let broker = servers.broker.as_ref().map(ServerFile::load).transpose()?;
+        controller.iter().try_for_each(|it| it.require_directory(Role::Controller))?;
+        broker.iter().try_for_each(|it| it.require_directory(Role::Broker))?;
         let broker_id = broker.as_ref().map(Settings::node_id);
         if let Some(id) = broker_id.filter(|it| !set.has_broker(*it)) {
             let message =

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use config::address::VoterAddress;
 use config::directory::{ClusterId, DirectoryError};
-use config::{set_in_text, setting};
+use config::{Role, Settings, set_in_text, setting};
 use deployment::format::{format_directory, load, random_cluster_id};
 use util::UsageError;
 
@@ -61,10 +61,15 @@ impl FormatCommand {
         let users =
             self.add_scram.iter().map(|it| super::add_scram::parse(it)).collect::<Result<Vec<_>>>();
         let users = users.map_err(|error| UsageError::new(format!("--add-scram: {error:#}")))?;
-        if let Some(controllers) = &self.initial_controllers {
-            write_voters(config, controllers)?;
-        }
         let settings = load(config)?;
+        // Without `process.roles`, only the server knows whether `metadata.log.dir` is enough.
+        let is_broker = settings.get(setting!("process.roles")).contains(&"broker");
+        settings
+            .require_directory(if is_broker { Role::Broker } else { Role::Controller })
+            .map_err(|errors| UsageError::new(errors.to_string()))?;
+        if let Some(controllers) = &self.initial_controllers {
+            write_voters(config, &settings, controllers)?;
+        }
         settings.warnings().iter().for_each(|warning| output.warn(warning));
         let cluster_id = ClusterId::parse(cluster_id).map_err(|why| {
             UsageError::new(format!(
@@ -115,14 +120,13 @@ impl FormatCommand {
 
 /// Writes the initial voters to the configuration file, from which controllers bootstrap the
 /// quorum. An existing voter list must match.
-fn write_voters(config: &Path, controllers: &str) -> Result<()> {
+fn write_voters(config: &Path, settings: &Settings, controllers: &str) -> Result<()> {
     let parse = |voter| {
         VoterAddress::parse(voter).ok_or_else(|| {
             UsageError::new(format!("--initial-controllers: '{voter}' is not ID@HOST:PORT"))
         })
     };
     let voters = controllers.split(',').map(parse).collect::<Result<Vec<_>, _>>()?;
-    let settings = load(config)?;
     let known = settings.get(setting!(VOTERS)).join(",");
     if settings.voters() == voters {
         return Ok(());
