@@ -35,8 +35,6 @@ x-environment: &environment
   KAFKA_JANUS_CLUSTER_SECRET_FILE: /run/secrets/cluster-secret
   KAFKA_CONTROLLER_QUORUM_VOTERS: 101@controller-101:9093,102@controller-102:9093,103@controller-103:9093
   KAFKA_INTER_BROKER_LISTENER_NAME: REPLICATION
-  KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
-  KAFKA_MIN_INSYNC_REPLICAS: "2"
 
 x-controller: &controller
   <<: *environment

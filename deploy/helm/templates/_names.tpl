@@ -74,15 +74,16 @@ broker controller{{ if include "janus.hasEnsemble" . }} zookeeper{{ end }}
 {{- end -}}
 
 {{/*
-"true" if the cluster has the settings of new deployments, which only `helm install` on empty volumes gives it. A tool
-that only renders the chart cannot tell its upgrades from an installation. It needs existingSecret, and finds no list.
+"true" if the ConfigMap has a mark that only `helm install` on empty volumes gives it. Takes (list $ MARK). A tool that
+only renders the chart cannot tell its upgrades from an installation. It needs existingSecret, and finds no list.
 */}}
-{{- define "janus.hasNewSettings" -}}
-{{- if or .Release.IsUpgrade (include "janus.hasVolumes" .) -}}
-{{- get (include "janus.installed" . | fromYaml) "new.settings" -}}
-{{- else if not .Values.existingSecret -}}
+{{- define "janus.hasMark" -}}
+{{- $ := index . 0 -}}
+{{- if or $.Release.IsUpgrade (include "janus.hasVolumes" $) -}}
+{{- get (include "janus.installed" $ | fromYaml) (index . 1) -}}
+{{- else if not $.Values.existingSecret -}}
 true
-{{- else if lookup "v1" "ConfigMap" .Release.Namespace "" -}}
+{{- else if lookup "v1" "ConfigMap" $.Release.Namespace "" -}}
 true
 {{- end -}}
 {{- end -}}

@@ -13,15 +13,10 @@
   "controller.quorum.bootstrap.servers" $controllers
   "inter.broker.listener.name" "REPLICATION"
   "listener.security.protocol.map" (printf "CLIENT:%s,EXTERNAL:%s,REPLICATION:%s,CONTROLLER:%s" $protocol $protocol $protocol (ternary "SSL" "PLAINTEXT" $secure)) -}}
-{{- $replicas := min 3 $.Values.brokers.replicas -}}
-{{- $minIsr := add1 (div $replicas 2) -}}
-{{- $defaults := dict "default.replication.factor" $replicas "min.insync.replicas" $minIsr "broker.heartbeat.interval.ms" 500 -}}
+{{- $defaults := dict "broker.heartbeat.interval.ms" 500 -}}
 
 {{- if eq $role "broker" -}}
   {{- $_ := set $fixed "listeners" (print "CLIENT://:9092,REPLICATION://:9094" (ternary ",EXTERNAL://:9095" "" $.Values.external.enabled)) -}}
-  {{- $_ := set $defaults "offsets.topic.replication.factor" $replicas -}}
-  {{- $_ := set $defaults "transaction.state.log.replication.factor" $replicas -}}
-  {{- $_ := set $defaults "transaction.state.log.min.isr" $minIsr -}}
   {{- $backup := include "janus.backup" $ | fromYaml -}}
   {{- if $backup.enabled }}{{ $_ := set $defaults "janus.backup.max.age.ms" (mul $backup.maxAgeHours 3600000) }}{{ end -}}
 {{- else -}}
@@ -39,11 +34,21 @@
   {{- $_ := set $defaults "controller.quorum.election.timeout.ms" 1000 -}}
 {{- end -}}
 
-{{- if include "janus.hasNewSettings" $ -}}
-  {{- $defaults = merge $defaults (dict
-    "janus.healing.enable" "true" "janus.balancing.enable" "true" "sasl.oauthbearer.allow.unverified.issuer" "false") -}}
+{{- $hasInitialSettings := include "janus.hasMark" (list $ "new.settings") -}}
+{{- if $hasInitialSettings -}}
+  {{- $defaults = merge $defaults (dict "janus.balancing.enable" "true" "sasl.oauthbearer.allow.unverified.issuer" "false") -}}
+{{- end -}}
+
+{{- /* The cluster may run 0.5.0 or return to it, and the defaults of that release lose records. */ -}}
+{{- if not (include "janus.hasMark" (list $ "default.durability")) -}}
+  {{- $replicas := min 3 $.Values.brokers.replicas -}}
+  {{- $minIsr := add1 (div $replicas 2) -}}
+  {{- $defaults = merge $defaults (dict "default.replication.factor" $replicas "min.insync.replicas" $minIsr) -}}
+  {{- if $hasInitialSettings }}{{ $_ := set $defaults "janus.healing.enable" "true" }}{{ end -}}
   {{- if eq $role "broker" -}}
-    {{- $defaults = merge $defaults (dict "janus.log.flush.at.min.isr" "true" "janus.fetch.check.expiration.ms" "600000") -}}
+    {{- $defaults = merge $defaults (dict "offsets.topic.replication.factor" $replicas
+      "transaction.state.log.replication.factor" $replicas "transaction.state.log.min.isr" $minIsr) -}}
+    {{- if $hasInitialSettings }}{{ $_ := set $defaults "janus.log.flush.at.min.isr" "true" }}{{ end -}}
   {{- end -}}
 {{- end -}}
 

@@ -43,8 +43,10 @@ data:
   {{- range $key, $value := $fixed }}
   {{ $key }}: {{ quote $value }}
   {{- end }}
-  {{- if include "janus.hasNewSettings" . }}
-  new.settings: "true"
+  {{- range $mark := list "new.settings" "default.durability" }}
+  {{- if include "janus.hasMark" (list $ $mark) }}
+  {{ $mark }}: "true"
+  {{- end }}
   {{- end }}
   # Not in the pod templates, so that a change restarts no pod.
   upgrade.check: {{ (include "janus.upgrade" . | fromYaml).check }}

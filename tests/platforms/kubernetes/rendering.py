@@ -120,20 +120,23 @@ def backups(chart):
         assert container["args"] == ["--from=/mnt/backup/a $$(ID)", *expected.split()], container
 
 
-def new_settings(chart):
+def initial_settings(chart):
     def settings(values, *flags):
         rendered = template(chart, values, "--show-only", "templates/configmap.yaml", *flags)
         assert rendered.returncode == 0, rendered.stderr
         return {it.strip() for it in rendered.stdout.splitlines()}
 
     source = (Path(__file__).resolve().parents[3] / "tools/deployment/src/lib.rs").read_text()
-    lines = source.partition("const NEW_SETTINGS")[2].split('"')[1].splitlines()
+    lines = source.partition("const INITIAL_SETTINGS")[2].split('"')[1].splitlines()
     wanted = {it for it in lines if it and not it.startswith("#")}
-    assert wanted and wanted <= settings({}), "the chart lacks a setting of new deployments"
-    assert "janus.healing.enable=false" in settings({"config": {"janus.healing.enable": False}})
-    assert not wanted & settings({}, "--is-upgrade")
+    assert wanted and wanted <= settings({}), "the chart lacks a setting of `janus deploy init`"
+    assert "janus.balancing.enable=false" in settings({"config": {"janus.balancing.enable": False}})
+    parts = ("replication.factor", "min.insync", "min.isr", "flush", "check.expiration", "healing")
+    assert not [it for it in settings({}) if any(part in it for part in parts)], "the chart repeats a default"
+    for_rollback = {"default.replication.factor=3", "min.insync.replicas=2", "offsets.topic.replication.factor=3"}
     # A tool that only renders the chart does so for its upgrades too.
-    assert not wanted & settings({"existingSecret": "own"})
+    for upgraded in (settings({}, "--is-upgrade"), settings({"existingSecret": "own"})):
+        assert not wanted & upgraded and for_rollback <= upgraded, upgraded
 
 
 def invalid_values(chart):
@@ -160,5 +163,5 @@ def test(chart):
     metric_relabelings(chart)
     mirrors(chart)
     backups(chart)
-    new_settings(chart)
+    initial_settings(chart)
     invalid_values(chart)

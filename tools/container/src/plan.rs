@@ -16,13 +16,6 @@ use crate::quorum::InitialQuorum;
 /// The default port of the controller listener.
 const CONTROLLER_PORT: u16 = 9093;
 const INTER_BROKER: &str = "inter.broker.listener.name";
-/// The internal topics' replication settings that Kafka's sample configs set to 1. Some Kafka
-/// images use those samples as defaults.
-const ONE_REPLICA: [Setting<i32>; 3] = [
-    setting!("offsets.topic.replication.factor"),
-    setting!("transaction.state.log.replication.factor"),
-    setting!("transaction.state.log.min.isr"),
-];
 
 /// Facts about the container, such as its host name and requested role, that [`plan()`] needs in
 /// addition to the server settings.
@@ -30,8 +23,8 @@ const ONE_REPLICA: [Setting<i32>; 3] = [
 pub struct ContainerInfo {
     /// The role (broker or controller) given as the container's command, if any.
     pub role: Option<Role>,
-    /// Whether the environment variables are those of Bitnami's Kafka image, which takes its
-    /// defaults from Kafka's sample config.
+    /// Whether the environment variables are those of Bitnami's Kafka image, whose files for a single
+    /// node need not set a replication factor.
     pub bitnami: bool,
     pub host_name: String,
     /// This container's own address, where it is known.
@@ -190,7 +183,7 @@ impl<'a> ContainerConfig<'a> {
         }
     }
 
-    /// Whether this container is the whole cluster. Its secret and its defaults follow from that.
+    /// Whether this container is the whole cluster. Its secret and its default address follow from that.
     ///
     /// It is if it has both roles and its settings name no other server. One voter with an address
     /// may serve the brokers of other containers, so then only a single replica shows that it does not.
@@ -199,8 +192,9 @@ impl<'a> ContainerConfig<'a> {
         let has_address = !bootstrap.is_empty()
             || is_set(self.settings, setting!("controller.quorum.voters"))
             || self.facts.initial_quorum != InitialQuorum::Unspecified;
-        let has_one_replica = match self.settings.is_set(ONE_REPLICA[0]) {
-            true => self.settings.get(ONE_REPLICA[0]) == 1,
+        let replicas = setting!("offsets.topic.replication.factor");
+        let has_one_replica = match self.settings.is_set(replicas) {
+            true => self.settings.raw_value(replicas).and_then(|it| it.parse().ok()) == Some(1),
             false => self.facts.bitnami || !has_address,
         };
         let expects_controllers =
@@ -227,16 +221,11 @@ impl<'a> ContainerConfig<'a> {
         if !self.settings.is_set(setting!("listeners")) {
             settings.push(("listeners", join(&self.listeners)));
         }
-        let is_single_node = self.is_single_node();
-        if is_single_node
+        if self.is_single_node()
             && !self.settings.is_set(setting!("listeners"))
             && self.advertised.is_empty()
         {
             settings.push(("advertised.listeners", "PLAINTEXT://localhost:9092".to_owned()));
-        }
-        if is_single_node || self.facts.bitnami {
-            let unset = ONE_REPLICA.into_iter().filter(|key| !self.settings.is_set(*key));
-            settings.extend(unset.map(|key| (key.name(), "1".to_owned())));
         }
         let known: [&Key; _] = [
             setting!("controller.quorum.bootstrap.servers").into(),
@@ -247,7 +236,7 @@ impl<'a> ContainerConfig<'a> {
             let host = non_wildcard_host(&self.control.host).unwrap_or("127.0.0.1");
             settings.push((known[0].name, format!("{host}:{}", self.control.port)));
         }
-        let data = match names_log_directory(self.settings) {
+        let data = match self.settings.names_log_dirs() {
             true => self.settings.log_dirs(),
             false => vec![self.facts.data.clone()],
         };
@@ -352,10 +341,6 @@ impl<'a> ContainerConfig<'a> {
             _ => Vec::new(),
         }
     }
-}
-
-pub fn names_log_directory(settings: &Settings) -> bool {
-    settings.is_set(setting!("log.dirs")) || settings.is_set(setting!("log.dir"))
 }
 
 /// The host and port of voter `id` in a list of `ID@HOST:PORT` entries.

@@ -134,6 +134,24 @@ fn a_file_for_bitnamis_image_starts_both_programs() {
 }
 
 #[test]
+fn the_image_leaves_replication_to_the_defaults() {
+    let mut services = service_environments(&["compose.yaml"]);
+    services.extend(service_environments(&["examples/bitnami.yaml"]));
+    services.insert("single".into(), Variables::new());
+    for (name, mut variables) in services {
+        variables.remove("KAFKA_CFG_OFFSETS_TOPIC_REPLICATION_FACTOR");
+        for server in plan_and_load_configs(variables).1 {
+            for (key, ..) in server.settings.loggable_entries() {
+                assert!(
+                    !key.contains("replication.factor") && !key.contains("min.i"),
+                    "{name}: {key}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
 fn a_file_for_apaches_image_starts_a_single_node_cluster() {
     let (_, variables) = service_environments(&["examples/apache.yaml"]).pop_first().unwrap();
     let (plan, servers) = plan_and_load_configs(variables);
@@ -172,7 +190,7 @@ fn a_variable_of_a_single_node_changes_only_its_own_key() {
         assert_eq!(plan.trust, ServerAuthentication::OwnSecret);
         let listener = &servers[1].listeners.listeners[0];
         assert_eq!((&*listener.advertised_host, listener.advertised_port), (host, 9092));
-        assert_eq!(servers[1].settings.get(setting!("offsets.topic.replication.factor")), 1);
+        assert!(!servers[1].settings.is_set(setting!("offsets.topic.replication.factor")));
         let warnings = servers[0].settings.warnings();
         assert!(warnings.iter().all(|it| !it.contains("--override")), "{warnings:?}");
     }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use health::{Mode, Status};
+use metadata::features::{Level, RELEASE_0_6};
 use serde::{Deserialize, Serialize};
 use util::UsageError;
 use util::words::list;
@@ -40,6 +41,8 @@ pub struct UpdateOptions {
     pub mode: Option<Mode>,
     pub zookeeper_connect: Option<String>,
     pub backup: BackupChanges,
+    /// Whether to take the generated replication settings out of the files.
+    pub drops_replication_settings: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -47,8 +50,13 @@ pub struct Deployment {
     pub cluster_id: String,
     pub mode: Mode,
     pub secure: bool,
-    /// The default replication factor. In files from release 0.2.0, also the number of controllers.
+    /// The replication factor in the files, unless `has_default_replication`. In files from release
+    /// 0.2.0, also the number of controllers.
     pub controllers: usize,
+    /// Whether the files leave replication to the servers' defaults. Those of release 0.5.0 keep one
+    /// copy, so a deployment that may return to that release has its own settings.
+    #[serde(default)]
+    pub(crate) has_default_replication: bool,
     pub hosts: Vec<Host>,
     /// The hosts that were removed. A new host does not get one of their IDs unless it is told to.
     #[serde(default)]
@@ -89,6 +97,7 @@ impl Deployment {
             mode: wanted.mode.unwrap_or(Mode::Raft),
             secure: wanted.secure,
             controllers: 0,
+            has_default_replication: true,
             removed_hosts: Vec::new(),
             broker_hosts: names(&hosts),
             controller_hosts: spread_over_racks(&hosts, if hosts.len() < 3 { 1 } else { 3 }),
@@ -165,6 +174,7 @@ impl Deployment {
         let mut next = self.with_host_changes(&changes)?;
         next.mode = changes.mode.unwrap_or(self.mode);
         next.backup = changes.backup.apply(self.backup.as_ref())?;
+        next.has_default_replication |= changes.drops_replication_settings;
         if let Some(hosts) = &changes.broker_hosts {
             next.broker_hosts = next.resolve_host_names("--brokers", hosts)?;
         }
@@ -217,6 +227,15 @@ impl Deployment {
             ));
         }
         Ok(next)
+    }
+
+    /// Whether the generated settings keep fewer copies than the defaults would, although a cluster
+    /// at this `janus.version` cannot return to the release that needs them. Settings that do no harm
+    /// stay, because removing them restarts every server.
+    pub fn has_outgrown_replication_settings(&self, level: Level) -> bool {
+        !self.has_default_replication
+            && level >= RELEASE_0_6
+            && self.controllers < self.broker_hosts.len().min(3)
     }
 
     pub(crate) fn select_hosts(&self, names: &[String]) -> Vec<&Host> {

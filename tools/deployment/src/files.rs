@@ -82,7 +82,13 @@ impl Deployment {
         let id = host.id;
         let clients = if self.secure { "CLIENT" } else { "PLAINTEXT" };
         let rack = host.rack.as_ref().map(|it| format!("broker.rack={it}\n")).unwrap_or_default();
-        let (replicas, min_isr) = self.replicas_and_min_isr();
+        let replication = self.replication_settings(|replicas, min_isr| {
+            format!(
+                "offsets.topic.replication.factor={replicas}\n\
+                 transaction.state.log.replication.factor={replicas}\n\
+                 transaction.state.log.min.isr={min_isr}\n\n"
+            )
+        });
         let backup =
             self.backup.as_ref().map(BackupSchedule::broker_properties).unwrap_or_default();
         format!(
@@ -91,10 +97,7 @@ impl Deployment {
              # Port 9092 serves clients. Port 9094 serves other brokers and requires the cluster secret.\n\
              listeners={clients}://:9092,REPLICATION://:9094\n\
              advertised.listeners={clients}://{},REPLICATION://{}\n\
-             janus.metrics.listener=0.0.0.0:9404\n{backup}\n\
-             offsets.topic.replication.factor={replicas}\n\
-             transaction.state.log.replication.factor={replicas}\n\
-             transaction.state.log.min.isr={min_isr}\n\n{}",
+             janus.metrics.listener=0.0.0.0:9404\n{backup}\n{replication}{}",
             host.name,
             host.endpoint(9092),
             host.endpoint(9094),
@@ -146,19 +149,23 @@ impl Deployment {
         security.retain(|(key, _)| needs_security_key(key, role));
         let security: String =
             security.iter().flat_map(|(key, value)| [*key, "=", value, "\n"]).collect();
-        let (replicas, min_isr) = self.replicas_and_min_isr();
+        let replication = self.replication_settings(|replicas, min_isr| {
+            format!("default.replication.factor={replicas}\nmin.insync.replicas={min_isr}\n")
+        });
         format!(
             "# Keep the rest the same on all brokers and controllers.\n\
              controller.quorum.bootstrap.servers={}\n\
-             default.replication.factor={replicas}\n\
-             min.insync.replicas={min_isr}\n\
-             janus.cluster.secret.file={INSTALL_DIRECTORY}/secret\n{security}",
+             {replication}janus.cluster.secret.file={INSTALL_DIRECTORY}/secret\n{security}",
             self.endpoints(&self.controller_hosts, 9093)
         )
     }
 
-    fn replicas_and_min_isr(&self) -> (usize, usize) {
-        (self.controllers, self.controllers / 2 + 1)
+    /// The `lines` for the deployment's replication factor and minimum ISR, if it has its own.
+    fn replication_settings(&self, lines: impl Fn(usize, usize) -> String) -> String {
+        match self.has_default_replication {
+            true => String::new(),
+            false => lines(self.controllers, self.controllers / 2 + 1),
+        }
     }
 
     fn zookeeper_files(&self, host: &Host) -> [(&'static str, String); 3] {

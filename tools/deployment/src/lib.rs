@@ -63,17 +63,10 @@ const SHARED_HEADER: &str = "\
 # log.retention.hours=720
 ";
 
-/// The initial settings in a new deployment's `cluster.properties`. They are not added to an
-/// existing deployment, whose behavior they would change.
-const NEW_SETTINGS: &str = "
-# Moves the replicas of a lost broker to the others.
-janus.healing.enable=true
+/// What `janus deploy init` writes to `cluster.properties`. The file then belongs to the operator.
+const INITIAL_SETTINGS: &str = "
 # Gives a new broker its share of the replicas, and relieves disks that are filling.
 janus.balancing.enable=true
-# Flushes before acknowledging while a partition cannot lose another replica.
-janus.log.flush.at.min.isr=true
-# Checks cached records once in ten minutes, and otherwise sends them without a copy.
-janus.fetch.check.expiration.ms=600000
 # An OAuth listener must name its issuer.
 sasl.oauthbearer.allow.unverified.issuer=false
 ";
@@ -92,7 +85,7 @@ pub fn lock_directory(directory: &Path) -> Result<Option<File>> {
 }
 
 impl Deployment {
-    /// Writes a new deployment. Rejects a directory with other files, which could give a new cluster
+    /// Creates a deployment. Rejects a directory with other files, which could give a new cluster
     /// the identity of an old one.
     pub fn create(directory: &Path, wanted: InitOptions) -> Result<Self> {
         if fs::read_dir(directory).is_ok_and(|mut it| it.next().is_some()) {
@@ -105,7 +98,7 @@ impl Deployment {
         }
         let new = Self::new(&wanted)?;
         new.write_manifest(directory)?;
-        write_private(&directory.join(SHARED_FILE), &[SHARED_HEADER, NEW_SETTINGS].concat())?;
+        write_private(&directory.join(SHARED_FILE), &[SHARED_HEADER, INITIAL_SETTINGS].concat())?;
         let new = new.ensure_credentials_and_load_logins(directory)?;
         new.write_all_files(directory, &new)
     }

@@ -80,11 +80,18 @@ impl DeploymentDirectory {
         files
     }
 
+    fn set_replication_as_release_0_5_0(&self) {
+        let mut manifest: serde_json::Value = serde_json::from_str(&self.read(MANIFEST)).unwrap();
+        manifest.as_object_mut().unwrap().remove("has_default_replication").unwrap();
+        self.write(MANIFEST, &manifest.to_string());
+        self.update(UpdateOptions::default()).unwrap();
+    }
+
     /// Makes the deployment look like one from release 0.2.0, by removing the newer files and
     /// manifest keys.
     fn into_release_0_2_0_layout(self) -> Self {
         self.write(SHARED_FILE, "");
-        self.update(UpdateOptions::default()).unwrap();
+        self.set_replication_as_release_0_5_0();
         let mut manifest: serde_json::Value = serde_json::from_str(&self.read(MANIFEST)).unwrap();
         let released = ["cluster_id", "mode", "secure", "controllers", "hosts"];
         manifest.as_object_mut().unwrap().retain(|key, _| released.contains(&key.as_str()));
@@ -169,11 +176,52 @@ fn no_host_is_added_while_its_retention_is_ambiguous() {
 }
 
 #[test]
+fn the_files_leave_durability_to_the_defaults() {
+    for hosts in ["a", "a,b,c"] {
+        let files = DeploymentDirectory::new(hosts, Mode::Raft);
+        for name in [SHARED_FILE, "hosts/a/broker.properties", "hosts/a/controller.properties"] {
+            let text = files.read(name);
+            assert!(text.contains("janus.balancing.enable=true"), "{text}");
+            for part in ["replication.factor", "min.i", "flush", "check.expiration", "healing"] {
+                assert!(!text.contains(part), "{text}");
+            }
+        }
+    }
+}
+
+#[test]
+fn an_older_deployment_keeps_its_replication_settings_while_it_can_roll_back() {
+    let keys =
+        ["default.replication.factor", "min.insync.replicas", "transaction.state.log.min.isr"];
+    let three = DeploymentDirectory::new("a,b,c", Mode::Raft);
+    three.set_replication_as_release_0_5_0();
+    assert!(!three.add_host("d").unwrap().has_outgrown_replication_settings(7));
+    for server in ["a/broker", "d/broker"] {
+        assert_eq!(keys.map(|it| three.get(server, it)), ["3", "2", "2"]);
+    }
+
+    let one = DeploymentDirectory::new("a", Mode::Raft);
+    one.set_replication_as_release_0_5_0();
+    one.append("a/broker", "offsets.topic.num.partitions=7");
+    assert!(!one.update(UpdateOptions::default()).unwrap().has_outgrown_replication_settings(7));
+    let grown = one.add_host("b").unwrap();
+    assert_eq!([6, 7].map(|it| grown.has_outgrown_replication_settings(it)), [false, true]);
+    assert_eq!(keys.map(|it| one.get("b/broker", it)), ["1"; 3]);
+    let changes = UpdateOptions { drops_replication_settings: true, ..UpdateOptions::default() };
+    assert!(!one.update(changes).unwrap().has_outgrown_replication_settings(7));
+    for server in ["a/broker", "a/controller", "b/broker"] {
+        assert_eq!(keys.map(|it| one.get(server, it)), [""; 3]);
+    }
+    assert_eq!(one.get("b/broker", "offsets.topic.num.partitions"), "7");
+}
+
+#[test]
 fn shared_settings_reach_the_roles_that_read_them_and_can_be_removed() {
+    const TOO_FEW_REPLICAS: &str = "default.replication.factor=3\nmin.insync.replicas=4";
     let files = DeploymentDirectory::new("a,b,c", Mode::Raft);
     let (initial, before) = (files.read(SHARED_FILE), files.read("hosts/c/broker.properties"));
     assert_eq!(
-        ["c/broker", "c/controller"].map(|it| files.get(it, "janus.healing.enable")),
+        ["c/broker", "c/controller"].map(|it| files.get(it, "janus.balancing.enable")),
         ["true"; 2]
     );
     files.write(SHARED_FILE, "log.dirs=/data\ndelete.topic.enable=false\n");
@@ -182,9 +230,7 @@ fn shared_settings_reach_the_roles_that_read_them_and_can_be_removed() {
     assert_eq!(both("log.dirs"), ["/data", "/var/lib/janus/controller"]);
     assert_eq!(both("delete.topic.enable"), ["false"; 2]);
     assert_eq!(files.update(UpdateOptions::default()).unwrap().changed_hosts, [""; 0]);
-    for wrong in
-        ["log.retention.hour=1", "node.id=7", "zookeeper.connect=a:1", "min.insync.replicas=4"]
-    {
+    for wrong in ["log.retention.hour=1", "node.id=7", "zookeeper.connect=a:1", TOO_FEW_REPLICAS] {
         files.write(SHARED_FILE, wrong);
         assert!(files.update(UpdateOptions::default()).unwrap_err().is::<UsageError>(), "{wrong}");
         assert_eq!(files.get("a/broker", "log.dirs"), "/data");
@@ -207,7 +253,7 @@ fn all_files_follow_a_change_of_the_controllers() {
         assert!(change(wrong).unwrap_err().is::<UsageError>(), "{wrong}");
     }
     change("d,b,c").unwrap();
-    assert_eq!(files.get("d/controller", "janus.healing.enable"), "");
+    assert_eq!(files.get("d/controller", "janus.balancing.enable"), "");
     files.add_host("e").unwrap();
     for server in ["a/broker", "b/controller", "d/controller", "e/broker"] {
         assert_eq!(

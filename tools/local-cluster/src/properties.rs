@@ -79,19 +79,10 @@ pub(super) fn metadata_store_setting(cluster: &ClusterState) -> (&'static str, S
 }
 
 /// The settings in which a local development cluster differs from the production defaults:
-/// replication factors capped at the broker count, fast failure detection, and the CPU cores
-/// divided among the brokers.
+/// fast failure detection, and the CPU cores divided among the brokers.
 fn defaults(brokers: usize) -> Vec<(&'static str, String)> {
-    let replicas = brokers.min(3).to_string();
-    let min_isr = if brokers >= 3 { "2" } else { "1" };
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     vec![
-        ("default.replication.factor", replicas.clone()),
-        ("min.insync.replicas", min_isr.into()),
-        ("offsets.topic.replication.factor", replicas.clone()),
-        ("transaction.state.log.replication.factor", replicas),
-        ("transaction.state.log.min.isr", min_isr.into()),
-        ("janus.log.flush.at.min.isr", "true".into()),
         ("broker.session.timeout.ms", "3000".into()),
         ("broker.heartbeat.interval.ms", "500".into()),
         ("controller.quorum.election.timeout.ms", "600".into()),
@@ -242,12 +233,14 @@ mod tests {
     }
 
     #[test]
-    fn replication_defaults_follow_the_number_of_brokers() {
-        let three = properties(ServerId::broker(1), 3);
-        assert!(three.contains("default.replication.factor=3\nmin.insync.replicas=2\n"), "{three}");
-        assert!(three.contains("janus.metrics.listener=127.0.0.1:9492\n"), "{three}");
-        let one = properties(ServerId::broker(1), 1);
-        assert!(one.contains("default.replication.factor=1\nmin.insync.replicas=1\n"), "{one}");
+    fn durability_is_left_to_the_defaults() {
+        for (id, brokers) in [(ServerId::broker(1), 1), (ServerId::controller(101), 3)] {
+            let text = properties(id, brokers);
+            assert!(text.contains("janus.metrics.listener=127.0.0.1:"), "{text}");
+            for part in ["replication.factor", "min.i", "flush"] {
+                assert!(!text.contains(part), "{text}");
+            }
+        }
     }
 
     #[test]

@@ -248,6 +248,7 @@ impl Update {
             mode: self.mode,
             zookeeper_connect: self.zookeeper,
             backup: BackupChanges { removes: self.no_backup, ..self.backup.into() },
+            drops_replication_settings: false,
         };
         let deployment = Deployment::update(&self.out, changes)?;
         if package.is_some() || self.no_package {

@@ -15,8 +15,7 @@ use clap::Parser;
 use config::{Role, Settings, setting};
 use container::data_directory::{self, DataDirectory};
 use container::plan::{
-    ContainerInfo, DefaultId, ServerAuthentication, ServerLaunchSpec, StartupPlan, default_id,
-    names_log_directory, plan,
+    ContainerInfo, DefaultId, ServerAuthentication, ServerLaunchSpec, StartupPlan, default_id, plan,
 };
 use container::quorum::{self, InitialQuorum, NonQuorumFormatOptions};
 use container::{embedded_zookeeper, secrets, supervisor, volume};
@@ -177,7 +176,7 @@ fn prepare_volume_and_run(role: Option<Role>, task: Task<'_>) -> Result<u8> {
         overrides[0] = format!("node.id={}", stored_or_default_id(&settings, &facts)?);
         settings = load(&overrides)?;
     }
-    if !names_log_directory(&settings) {
+    if !settings.names_log_dirs() {
         report_data_directory(&data);
     }
     let cluster = CLUSTER_IDS.iter().find_map(|name| variable(name));

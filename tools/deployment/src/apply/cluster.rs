@@ -12,7 +12,7 @@ pub struct ClusterState {
     pub(super) zookeeper_connect: Option<String>,
     pub(super) active_controller: i32,
     /// The finalized `janus.version`.
-    pub(super) level: i16,
+    pub level: i16,
     /// The registered brokers and controllers.
     pub(super) members: BTreeMap<ServerId, Member>,
 }

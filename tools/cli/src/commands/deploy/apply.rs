@@ -92,7 +92,17 @@ impl Apply {
         connections: &mut Connections,
     ) -> Result<()> {
         let output = common.output();
-        let planned = self.observe_and_plan(common, wanted, connections).await;
+        let mut planned = self.observe_and_plan(common, wanted, connections).await;
+        if let Ok((Observation { cluster: Some(cluster), .. }, _)) = &planned
+            && wanted.deployment.has_outgrown_replication_settings(cluster.level)
+        {
+            output.note(
+                "replication now follows the number of brokers, so the files no longer set it",
+            );
+            let changes = UpdateOptions { drops_replication_settings: true, ..Default::default() };
+            *wanted = Wanted::read(&self.out, Deployment::update(&self.out, changes)?)?;
+            planned = self.observe_and_plan(common, wanted, connections).await;
+        }
         let (seen, plan) = planned.context("no host was changed")?;
         plan.warnings.iter().for_each(|it| output.warn(it));
         let steps = Vec::from_iter(plan.steps.iter().chain(&plan.later).map(Step::to_string));
