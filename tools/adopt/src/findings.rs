@@ -16,6 +16,43 @@ use util::words::plain_count_with_noun;
 
 use crate::translation::{KafkaFlavor, Properties, TranslatedConfig};
 
+const MIN_ISR: &str = "min.insync.replicas";
+
+/// The defaults that differ from Kafka's: the key, the value that gives Kafka's behavior, and what
+/// happens without it.
+const CHANGED_DEFAULTS: [(&str, &str, &str); 6] = [
+    (
+        "log.flush.interval.messages",
+        "9223372036854775807",
+        "records will be synced to disk before they are acknowledged, which adds the disk's latency",
+    ),
+    (
+        "janus.log.flush.at.min.isr",
+        "false",
+        "a partition at its minimum ISR will sync before it acknowledges, whatever its flush.messages",
+    ),
+    (
+        "default.replication.factor",
+        "1",
+        "a new topic that names no replication factor will get a replica on up to three brokers",
+    ),
+    (
+        MIN_ISR,
+        "1",
+        "a topic with three replicas and no minimum ISR of its own will need two of them for acks=all",
+    ),
+    (
+        "janus.fetch.zero.copy.enable",
+        "true",
+        "brokers will check every batch before they send it to a consumer, which costs CPU time",
+    ),
+    (
+        "janus.healing.enable",
+        "false",
+        "the replicas of a broker that stays away will be replaced on other brokers",
+    ),
+];
+
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) blockers: Vec<String>,
@@ -96,6 +133,31 @@ impl Findings {
         }
     }
 
+    /// Warns of each default that changes for this cluster, because neither the file nor the
+    /// metadata in `image` sets its key.
+    pub(crate) fn warn_of_changed_defaults(
+        &mut self,
+        translation: &TranslatedConfig,
+        image: &ClusterImage,
+    ) {
+        let dynamic = image.configs.get(&ConfigResource::BrokerDefault);
+        for (key, of_kafka, change) in CHANGED_DEFAULTS {
+            // Kafka stores a minimum ISR of 1 by itself, so that value is not a choice.
+            let stored = dynamic.and_then(|it| it.get(key));
+            let is_chosen = stored.is_some_and(|it| key != MIN_ISR || it.trim() != "1");
+            if !is_chosen && !translation.sets(key) {
+                self.warnings
+                    .push(format!("{change}; --set {key}={of_kafka} keeps Kafka's behavior"));
+            }
+        }
+        if translation.sets(MIN_ISR) {
+            self.warnings.push(format!(
+                "the highest {MIN_ISR} of all servers' files and Kafka's dynamic default will apply \
+                 to every topic without its own"
+            ));
+        }
+    }
+
     /// Warns of the changes that clients and tools will see after the move to Janus. The warnings
     /// are generic, because the affected clients cannot be identified.
     pub(crate) fn warn_of_client_changes(&mut self, source: KafkaFlavor) {
@@ -117,14 +179,7 @@ impl Findings {
     }
 
     pub(crate) fn check_kraft(&mut self, metadata: &KraftMetadata, has_authorizer: bool) {
-        let image = &metadata.image;
-        let defaults = image.configs.get(&ConfigResource::BrokerDefault);
-        if defaults.is_none_or(|it| !it.contains_key("min.insync.replicas")) {
-            self.warnings.push(
-                "min.insync.replicas has no dynamic default, so it must be the same in the files of all nodes".into(),
-            );
-        }
-        self.check_metadata_for_janus(image, &metadata.unsupported, has_authorizer);
+        self.check_metadata_for_janus(&metadata.image, &metadata.unsupported, has_authorizer);
     }
 
     /// Blocks the migration if any replica is out of sync. Call this only for a running cluster,
@@ -364,6 +419,7 @@ mod tests {
     use metadata::{Cluster, Config, Record};
 
     use super::*;
+    use crate::translation::AddedSettings;
 
     fn handover(records: &[Record]) -> KafkaMigrationReport {
         let cluster = Record::Cluster(Cluster { id: "5L6g3nShT-eMCtK--X86sw".into() });
@@ -398,6 +454,32 @@ mod tests {
         assert!(out_of_sync.contains("orders-0") && password.contains("ssl.key.password"));
         assert!(!password.contains("encrypted"));
         assert!(findings.warnings[0].starts_with("topic orders: segment.bytes will be ignored"));
+    }
+
+    #[test]
+    fn the_plan_names_the_defaults_that_change_and_how_to_keep_kafkas() {
+        let warnings = |file: &[(&str, &str)], stored_min_isr| {
+            let added = AddedSettings {
+                source: KafkaFlavor::Kraft4,
+                broker_id: 1,
+                controllers: &[],
+                secret_file: Path::new("/secret"),
+            };
+            let file = file.iter().map(|it| (it.0.into(), it.1.into())).collect();
+            let stored =
+                handover(&[config(ConfigResource::BrokerDefault, MIN_ISR, stored_min_isr)]);
+            let mut findings = Findings::default();
+            findings.warn_of_changed_defaults(&TranslatedConfig::new(file, &added), &stored.image);
+            findings.warnings.join("\n")
+        };
+        let (unset, kafkas) = (warnings(&[], "1"), CHANGED_DEFAULTS.map(|it| (it.0, it.1)));
+        for (key, value) in kafkas {
+            assert!(unset.contains(&format!("--set {key}={value} keeps Kafka's")), "{unset}");
+            known_key(key).unwrap().validate(value).unwrap();
+        }
+        assert!(!warnings(&[], "2").contains(MIN_ISR));
+        let chosen = warnings(&kafkas, "1");
+        assert!(chosen.starts_with("the highest min.") && chosen.lines().count() == 1, "{chosen}");
     }
 
     #[test]

@@ -198,6 +198,7 @@ impl Node {
             AddedSettings { source, broker_id: self.identity.node_id, controllers, secret_file };
         let translation = TranslatedConfig::new(self.kafka.clone(), &additions);
         findings.warn_of_changed_keys(&translation);
+        findings.warn_of_changed_defaults(&translation, &metadata.image);
         let mut ports = Vec::new();
         if !self.log_dirs.is_empty() {
             match load_broker(&translation.broker_properties()).await {

@@ -11,7 +11,6 @@ pub(crate) type Properties = BTreeMap<String, String>;
 
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 pub(crate) const METRICS: &str = "janus.metrics.listener";
-const HEALING: &str = "janus.healing.enable";
 /// Added to a server's first port, this gives the metrics ports of `janus deploy` for 9092 and 9093,
 /// and different ones for several servers on a machine.
 const METRICS_PORT_DISTANCE: u16 = 312;
@@ -126,11 +125,10 @@ impl TranslatedConfig {
         let first =
             list_setting(&this.all, "listeners").first().and_then(|it| it.split_once("://"));
         let (host, port) = first.and_then(|it| parse_host_port(it.1)).unwrap_or(("", 9092));
-        let metrics = this.default_metrics_listener(host, port).map(|it| (METRICS, it));
-        for (key, value) in metrics.into_iter().chain([(HEALING, "true".to_owned())]) {
-            if this.insert_if_absent(key, &value) {
-                this.added.push(format!("{key}={value}"));
-            }
+        if let Some(listener) = this.default_metrics_listener(host, port)
+            && this.insert_if_absent(METRICS, &listener)
+        {
+            this.added.push(format!("{METRICS}={listener}"));
         }
         this
     }
@@ -226,6 +224,10 @@ impl TranslatedConfig {
     /// Adds a setting unless it already has a value. Returns whether it was added.
     pub(crate) fn insert_if_absent(&mut self, key: &str, value: &str) -> bool {
         !self.all.contains_key(key) && self.all.insert(key.into(), value.into()).is_none()
+    }
+
+    pub(crate) fn sets(&self, key: &str) -> bool {
+        self.all.contains_key(key)
     }
 
     pub(crate) fn broker_properties(&self) -> Properties {
@@ -404,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn both_servers_get_a_metrics_listener_and_healing() {
+    fn both_servers_get_a_metrics_listener() {
         for (text, of_broker, of_controller) in [
             ("", "0.0.0.0:9404", "0.0.0.0:9405"),
             ("authorizer.class.name=a", "127.0.0.1:9404", "127.0.0.1:9405"),
@@ -417,7 +419,7 @@ mod tests {
                 [(translation.broker_properties(), of_broker), (controller, of_controller)]
             {
                 assert_eq!(file.get(METRICS).map_or("", String::as_str), listener, "{text}");
-                assert_eq!(file[HEALING], "true");
+                assert!(!file.contains_key("janus.healing.enable"));
             }
         }
     }

@@ -170,6 +170,7 @@ async fn examine(
             let ignored = broker.get(IGNORED_METADATA).map_or("", String::as_str);
             findings.accepts_loss_of_remote_records = ignored.contains("tiered-storage");
             findings.check_ensemble_for_janus(&handover, server.settings.authorizer().is_some());
+            findings.warn_of_changed_defaults(&translation, &handover.image);
             let is_exposed = !handover.image.credentials.is_empty()
                 && !server.settings.get(setting!("zookeeper.set.acl"));
             if is_exposed && translation.insert_if_absent(UNPROTECTED, "true") {
