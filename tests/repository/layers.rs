@@ -13,7 +13,7 @@ const LAYERS: [&str; 9] =
     ["deploy", "common", "proto", "startup", "metadata", "controller", "broker", "tools", "tests"];
 
 /// Leaf crates that any other may use.
-const USABLE_BY_ALL: [&str; 9] = [
+const USABLE_BY_ALL: [&str; 8] = [
     "authentication",
     "conditions",
     "mutants",

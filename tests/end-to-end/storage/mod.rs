@@ -1,6 +1,6 @@
 //! Logs and log directories, with and without disk faults.
 
-mod disks;
+pub(crate) mod disks;
 mod durability;
 mod flushing;
 mod log_dirs;
