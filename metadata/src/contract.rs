@@ -406,6 +406,7 @@ pub fn sample_replica_states() -> SharedReplicaStates {
         removed: vec![RemovedReplica { broker: 5, leader_epoch: 6 }],
         log: Default::default(),
         is_explicit: false,
+        factor_source: Default::default(),
         unclean_epoch: Some(7),
     })
 }

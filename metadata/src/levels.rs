@@ -75,6 +75,7 @@ impl Command {
             | Self::AllocateProducerIds { .. }
             | Self::Reconcile
             | Self::FormCluster { .. }
+            | Self::DeclareSettings(_)
             | Self::ReassignPartition { .. }
             | Self::RemoveController { .. } => INITIAL,
             Self::AlterConfigs(it) => {

@@ -38,6 +38,7 @@ mod name;
 mod partition_states;
 mod record;
 pub mod recovery;
+mod replication;
 mod store;
 mod stored;
 pub mod switch;
@@ -63,6 +64,7 @@ pub use partition_states::{
     LogFacts, RemovedReplica, ReplicaState, ReplicaStates, SharedReplicaStates,
 };
 pub use record::*;
+pub use replication::{FULL_REPLICATION_FACTOR, FactorSource, MinIsr, ReplicaCounts};
 pub use store::{Leadership, MetadataStore, PreparedCommit};
 pub use switch::{Mode, ModeRecord, StoreLocation};
 pub use tier::{

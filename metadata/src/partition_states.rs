@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::features::{INITIAL, Level, RELEASE_0_4, REPLICA_STATES};
-use crate::{BrokerId, Partition};
+use crate::features::{INITIAL, Level, RELEASE_0_4, RELEASE_0_6, REPLICA_STATES};
+use crate::{BrokerId, FactorSource, Partition};
 
 /// Whether a replica can use its log, as its broker last reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +57,12 @@ pub struct ReplicaStates {
         deserialize_with = "deserialize_if_human_readable"
     )]
     pub is_explicit: bool,
+    #[serde(
+        default,
+        skip_serializing_if = "FactorSource::is_unrecorded",
+        deserialize_with = "deserialize_if_human_readable"
+    )]
+    pub factor_source: FactorSource,
 }
 
 /// What the metadata knows about a partition's log.
@@ -97,6 +103,7 @@ static EMPTY: ReplicaStates = ReplicaStates {
     unclean_epoch: None,
     log: LogFacts::EMPTY,
     is_explicit: false,
+    factor_source: FactorSource::Unrecorded,
 };
 
 impl SharedReplicaStates {
@@ -108,6 +115,7 @@ impl SharedReplicaStates {
     pub fn required_janus_version(&self) -> Level {
         match (self.is_empty(), self.log.is_empty() && !self.is_explicit) {
             (true, _) => INITIAL,
+            _ if !self.factor_source.is_unrecorded() => RELEASE_0_6,
             (false, true) => REPLICA_STATES,
             (false, false) => RELEASE_0_4,
         }
@@ -119,6 +127,10 @@ impl SharedReplicaStates {
 
     pub fn with_explicit_assignment(&self, is_explicit: bool) -> Self {
         ReplicaStates { is_explicit, ..ReplicaStates::clone(self) }.into()
+    }
+
+    pub fn with_factor_source(&self, factor_source: FactorSource) -> Self {
+        ReplicaStates { factor_source, ..ReplicaStates::clone(self) }.into()
     }
 
     pub fn with_replica_state(&self, broker: BrokerId, state: ReplicaState) -> Self {

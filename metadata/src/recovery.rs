@@ -196,6 +196,7 @@ fn recovered_record(copy: &ClusterImage, record: Record, floor: i32) -> Option<R
                 unclean_epoch: it.unclean_epoch(),
                 log: LogFacts { is_new: false, ..it.states.log },
                 is_explicit: it.states.is_explicit,
+                factor_source: it.states.factor_source,
                 ..Default::default()
             };
             Record::from(Partition {

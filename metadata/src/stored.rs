@@ -9,9 +9,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::{
     Broker, BrokerId, BucketTokens, ClientQuota, Cluster, Config, Controller, ControllerId,
-    DeletionProof, Feature, FeatureLevels, Lineage, LogFacts, Mirror, MirroredName, ModeRecord,
-    Partition, Position, ProducerIds, Record, ResourceAcls, SharedReplicaStates, Tier, TierName,
-    Topic, UserCredential,
+    DeletionProof, FactorSource, Feature, FeatureLevels, Lineage, LogFacts, Mirror, MirroredName,
+    ModeRecord, Partition, Position, ProducerIds, Record, ReplicaStates, ResourceAcls,
+    SharedReplicaStates, Tier, TierName, Topic, UserCredential,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -50,16 +50,29 @@ enum SerializedRecord {
     Tier(Arc<Tier>),
     TierRemoved(TierName),
     Bucket(BucketTokens),
+    /// The parts of an `ExplicitPartition`, whether it is one, and the source of its replication factor.
+    PartitionWithFactorSource(Arc<Partition>, SharedReplicaStates, LogFacts, bool, FactorSource),
 }
 
 impl Serialize for Record {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let stored = match self.clone() {
+            Self::Partition(it)
+                if !it.states.factor_source.is_unrecorded() && !to.is_human_readable() =>
+            {
+                let ReplicaStates { log, is_explicit, factor_source, .. } = *it.states;
+                let (it, states) = without_later_fields(&it);
+                SerializedRecord::PartitionWithFactorSource(
+                    it,
+                    states,
+                    log,
+                    is_explicit,
+                    factor_source,
+                )
+            }
             Self::Partition(it) if it.states.is_explicit && !to.is_human_readable() => {
-                let partition = Partition { states: Default::default(), ..Partition::clone(&it) };
-                let states =
-                    it.states.with_explicit_assignment(false).with_log(LogFacts::default());
-                SerializedRecord::ExplicitPartition(Arc::new(partition), states, it.states.log)
+                let (partition, states) = without_later_fields(&it);
+                SerializedRecord::ExplicitPartition(partition, states, it.states.log)
             }
             Self::Partition(it) if !it.states.log.is_empty() && !to.is_human_readable() => {
                 SerializedRecord::PartitionWithLogFacts(it)
@@ -116,6 +129,21 @@ impl<'de> Deserialize<'de> for Record {
                 let states = states.with_log(log).with_explicit_assignment(true);
                 Self::from(Partition { states, ..Arc::unwrap_or_clone(it) })
             }
+            SerializedRecord::PartitionWithFactorSource(
+                it,
+                states,
+                log,
+                is_explicit,
+                factor_source,
+            ) => {
+                let states = ReplicaStates {
+                    log,
+                    is_explicit,
+                    factor_source,
+                    ..ReplicaStates::clone(&states)
+                };
+                Self::from(Partition { states: states.into(), ..Arc::unwrap_or_clone(it) })
+            }
             SerializedRecord::Config(it) => Self::Config(it),
             SerializedRecord::ProducerIds(it) => Self::ProducerIds(it),
             SerializedRecord::Feature(it) => Self::Feature(it),
@@ -137,6 +165,17 @@ impl<'de> Deserialize<'de> for Record {
             SerializedRecord::Bucket(it) => Self::Bucket(it),
         })
     }
+}
+
+/// The partition without its states, and those without the fields that are stored after them.
+fn without_later_fields(partition: &Partition) -> (Arc<Partition>, SharedReplicaStates) {
+    let states = ReplicaStates {
+        log: LogFacts::default(),
+        is_explicit: false,
+        factor_source: FactorSource::Unrecorded,
+        ..ReplicaStates::clone(&partition.states)
+    };
+    (Arc::new(Partition { states: Default::default(), ..partition.clone() }), states.into())
 }
 
 fn deserialize_with_states<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Partition>, D::Error> {

@@ -19,8 +19,8 @@ use metadata::recovery::{RecoveryCommand, RestoreTopic};
 use metadata::{
     BATCH_BYTES_MAX, Broker, ClientQuota, Cluster, ClusterImage, Command, CommandResult, Config,
     ConfigResource, ControlError, Controller, ControllerEpoch, DeletionCause, DeletionProof,
-    Feature, FeatureLevels, Lineage, Listener, LogFacts, Mirror, MirrorSource, MirrorState,
-    ModeRecord, Partition, Position, ProducerIds, Record, ReplicaState, ReplicaStates,
+    FactorSource, Feature, FeatureLevels, Lineage, Listener, LogFacts, Mirror, MirrorSource,
+    MirrorState, ModeRecord, Partition, Position, ProducerIds, Record, ReplicaState, ReplicaStates,
     ResourceAcls, StopReason, StoreLocation, TermStart, Topic, TopicPartition, UserCredential,
     Uuid, switch::InitialVoter,
 };
@@ -433,6 +433,23 @@ fn sample_records() -> Vec<Record> {
         Record::FormerMirrorRemoved(mirror(MirrorState::Following).mirrored_name()),
         Record::FormerMirror(mirror(MirrorState::Promoted { leader_epoch: 3, partitions: 8 })),
         Record::FeatureLevels(FeatureLevels::at(7)),
+        Record::from(Partition {
+            id: TopicPartition::new("orders", 11),
+            states: metadata::contract::sample_replica_states()
+                .with_factor_source(FactorSource::Cluster),
+            ..partition()
+        }),
+        Record::from(Partition {
+            id: TopicPartition::new("orders", 12),
+            states: ReplicaStates {
+                log: LogFacts { is_new: true, deleted_below: 8 },
+                is_explicit: true,
+                factor_source: FactorSource::User,
+                ..ReplicaStates::default()
+            }
+            .into(),
+            ..partition()
+        }),
     ]
 }
 

@@ -23,6 +23,10 @@
 //! unopened            new partitions have no log until an `isr`; otherwise they get one at once
 //! cut N COMMAND...    only N records of the decision are committed, as in a crash
 //! defaults KEY=VALUE  the controller's own configuration | state: the whole image
+//! unconfigured        without it, that configuration has Kafka's one replica and minimum ISR of 1
+//! file broker|controller ID [MIN_ISR]                     what the server's file sets
+//! plan TOPIC P "1,2"  a reassignment by the planner | level N | finalize
+//! stored KEY=VALUE... cluster-wide configs, as another release wrote them
 //! ```
 
 use std::collections::BTreeMap;
@@ -34,15 +38,16 @@ use std::sync::Arc;
 
 use goldenscript::{ArgumentConsumer, Context};
 use metadata::control::{
-    AlterConfigs, AlterPartition, ConfigOperation, CreateTopic, Election, RegisterBroker,
-    SetReplicaState, TopicSelector,
+    AlterConfigs, AlterPartition, ConfigOperation, CreateTopic, DeclareSettings, Election,
+    RegisterBroker, Server, SetReplicaState, SupportedLevelReport, TopicSelector, UpdateFeatures,
 };
-use metadata::features::LATEST;
+use metadata::features::{JANUS_VERSION, LATEST};
 use metadata::log_report::{LogEnd, LogReport, LogReports, LogState, OpenLogState, ReplicaLog};
 use metadata::recovery::RecoveryCommand;
 use metadata::{
-    Broker, ClusterImage, Command, ConfigResource, Controller, ControllerSettings, FeatureLevels,
-    Listener, LogFacts, Partition, Record, ReplicaState, TopicPartition, Uuid, decide,
+    Broker, ClusterImage, Command, Config, ConfigResource, Controller, ControllerSettings,
+    FeatureLevels, Listener, LogFacts, Partition, Record, ReplicaState, TopicPartition, Uuid,
+    decide,
 };
 use test_each_file::test_each_path;
 
@@ -53,8 +58,17 @@ fn run(path: &Path) {
     // test binary was built in another checkout.
     let path = Path::new("tests/scripts").join(path.file_name().unwrap());
     let image = ClusterImage::from_records(&[Record::FeatureLevels(FeatureLevels::at(LATEST))]);
-    goldenscript::run(&mut Runner { image, ..Runner::default() }, path)
+    let defaults = like_kafka(ControllerSettings::default());
+    goldenscript::run(&mut Runner { image, defaults, ..Runner::default() }, path)
         .expect("goldenscript failed")
+}
+
+fn like_kafka(settings: ControllerSettings) -> ControllerSettings {
+    ControllerSettings {
+        default_replication_factor: settings.default_replication_factor.or(Some(1)),
+        min_insync_replicas: settings.min_insync_replicas.or(Some(1)),
+        ..settings
+    }
 }
 
 type ScriptError = Box<dyn Error>;
@@ -80,6 +94,24 @@ impl goldenscript::Runner for Runner {
                 records.iter().filter(is_shown).map(format_record).collect()
             }
             "defaults" => self.set_defaults(&mut arguments)?,
+            "unconfigured" => {
+                self.defaults = ControllerSettings::default();
+                String::new()
+            }
+            "level" => {
+                let levels = FeatureLevels::at(next_argument(&mut arguments)?);
+                self.image.apply(&Record::FeatureLevels(levels));
+                String::new()
+            }
+            "stored" => {
+                let resource = ConfigResource::BrokerDefault;
+                let mut values =
+                    self.image.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
+                let pairs = std::iter::from_fn(|| arguments.next_key());
+                values.extend(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())));
+                self.image.apply(&Record::Config(Config { resource, values }));
+                String::new()
+            }
             "unopened" => {
                 self.keeps_partitions_new = true;
                 String::new()
@@ -193,7 +225,8 @@ impl Runner {
         let lines: Vec<String> = lines.map(|(key, value)| format!("{key}={value}")).collect();
         let text = format!("node.id=1\n{}", lines.join("\n"));
         let settings = config::Settings::from_text(&text, "defaults", &[])?;
-        self.defaults = ControllerSettings { elr_enabled, ..ControllerSettings::new(&settings) };
+        self.defaults =
+            like_kafka(ControllerSettings { elr_enabled, ..ControllerSettings::new(&settings) });
         Ok(String::new())
     }
 
@@ -283,6 +316,36 @@ impl Runner {
             },
             "replica" | "logs" | "clear" | "restore" | "compare" | "trim" => {
                 self.parse_replica_log_command(name, arguments)?
+            }
+            "plan" => Command::PlanReassignment {
+                partition: TopicPartition {
+                    topic: text_argument(arguments)?,
+                    partition: next_argument(arguments)?,
+                },
+                replicas: ids(arguments.next_pos().ok_or("no replicas")?)?,
+                releases: false,
+            },
+            "file" => {
+                let server = match arguments.next_pos() {
+                    Some("controller") => Server::Controller(next_argument(arguments)?),
+                    _ => Server::Broker(next_argument(arguments)?),
+                };
+                Command::DeclareSettings(DeclareSettings {
+                    server,
+                    incarnation: server.incarnation(&self.image).unwrap_or_default(),
+                    min_insync_replicas: arguments.next_pos().map(str::parse).transpose()?,
+                })
+            }
+            "finalize" => {
+                let report = |it: Server| {
+                    let incarnation = it.incarnation(&self.image);
+                    (it, Some(SupportedLevelReport { incarnation, max_level: LATEST }))
+                };
+                let reports = Server::registered(&self.image).map(report).collect();
+                Command::UpdateFeatures(UpdateFeatures {
+                    reports,
+                    ..UpdateFeatures::upgrade_all_to_highest(LATEST)
+                })
             }
             "reconcile" => Command::Reconcile,
             "form" => Command::FormCluster { cluster_id: text_argument(arguments)?.to_string() },
@@ -508,6 +571,7 @@ fn format_record(record: &Record) -> String {
             format!("producer ids below {} to {} epoch={}", it.next, it.broker, it.broker_epoch)
         }
         Record::Cluster(it) => format!("cluster {}", it.id),
+        Record::FeatureLevels(it) => format!("level {}", it.level(JANUS_VERSION)),
         Record::DeletionProof(it) => format!("proof {:?}", it.cause),
         other => format!("{other:?}"),
     };
@@ -530,6 +594,9 @@ fn format_broker(it: &Broker) -> String {
 fn format_partition(it: &Partition) -> String {
     let leader = it.leader.map_or("none".into(), |id| id.to_string());
     let mut out = format!("{} leader={leader} replicas={:?} isr={:?}", it.id, it.replicas, it.isr);
+    if it.follows_cluster() {
+        out += " follows";
+    }
     for (name, list) in [
         ("elr", it.elr.as_slice()),
         ("adding", it.adding_replicas.as_slice()),

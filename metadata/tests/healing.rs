@@ -18,6 +18,7 @@ use metadata::{
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
+mod growth;
 mod retention;
 
 const DELAY: u64 = 60;
@@ -523,7 +524,7 @@ fn a_broker_without_a_rack_gets_only_replicas_that_have_no_other_rack_to_go_to()
 
 #[test]
 fn a_topic_lacks_replicas_unless_a_user_has_chosen_fewer() {
-    let given = |it: &Cluster| topics_lacking_replicas(&it.image).next().map(|it| it.1);
+    let given = |it: &Cluster| topics_lacking_replicas(&it.image, false).next().map(|it| it.1);
     let mut cluster = Cluster::new(3, &[&[1, 2, 3], &[1, 2]]);
     assert_eq!(given(&cluster), Some(3));
     cluster.reassign(1, &[1, 2]);

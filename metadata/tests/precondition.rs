@@ -16,7 +16,8 @@ fn removable_brokers(isr: &[BrokerId]) -> Vec<BrokerId> {
     }
     image.apply(&Partition { isr: isr.into(), ..partition("orders", 0, &[1, 2, 3]) }.into());
     image.apply(&Record::Topic(Topic { name: "orders".into(), id: Uuid::max(), partitions: 1 }));
-    let defaults = ControllerSettings { min_insync_replicas: 2, ..ControllerSettings::default() };
+    let defaults =
+        ControllerSettings { min_insync_replicas: Some(2), ..ControllerSettings::default() };
     let check = |id| check_disruption(&defaults, &image, &Command::UnregisterBroker { id });
     (1..=4).filter(|id| check(*id).is_ok()).collect()
 }

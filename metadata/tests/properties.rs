@@ -286,7 +286,10 @@ fn min_isr(defaults: &ControllerSettings, image: &ClusterImage, partition: &Part
     let value = [topic, ConfigResource::BrokerDefault].into_iter().find_map(|resource| {
         image.configs.get(&resource)?.get("min.insync.replicas")?.parse().ok()
     });
-    value.unwrap_or(defaults.min_insync_replicas as usize).min(partition.replicas.len())
+    let settled = partition.replicas.len() - partition.adding_replicas.len();
+    let value = value.or(defaults.min_insync_replicas.map(|it| it as usize));
+    let counted = if partition.follows_cluster() { settled } else { partition.replicas.len() };
+    value.unwrap_or(if settled < 3 { 1 } else { 2 }).min(counted)
 }
 
 proptest! {

@@ -34,6 +34,6 @@ pub use rejection::Rejection;
 pub use replica::{
     FollowerProgress, IsrProposal, IsrProposalOutcome, Replica, Role, RoleChange, common_end_offset,
 };
-pub use retirement::{RetiredRecords, copies_required, spare_logs_to_delete};
+pub use retirement::{RetiredRecords, spare_logs_to_delete};
 pub use truncation::{FollowerHalt, FollowerLog, TruncationGuard};
 pub use waiting::{WaiterNotification, WakeOn};

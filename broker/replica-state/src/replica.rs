@@ -3,7 +3,7 @@
 //! The broker holds a [`Replica`] and its log under one lock. It checks an operation with the
 //! replica, performs it on the log, and reports the result to the replica.
 
-use metadata::BrokerId;
+use metadata::{BrokerId, MinIsr, ReplicaCounts};
 use mutants::Mutant;
 
 use crate::leader::IsrDecision;
@@ -83,8 +83,8 @@ pub struct Replica<P, R> {
     removal_bound: i64,
     /// Whether the metadata lists this replica in the ISR.
     is_in_isr: bool,
-    /// The topic's `min.insync.replicas`.
-    min_isr: usize,
+    min_isr: MinIsr,
+    replicas: ReplicaCounts,
     /// Whether this leader should resign because it could not repair a corrupt batch.
     hands_over: bool,
     /// The end offset of the records that this leader acknowledged without replication (acks=1).
@@ -100,7 +100,7 @@ pub struct Replica<P, R> {
 
 impl<P, R> Replica<P, R> {
     /// Creates a replica without a role.
-    pub fn new(high_watermark: i64, min_isr: usize) -> Self {
+    pub fn new(high_watermark: i64, min_isr: MinIsr) -> Self {
         Self {
             role: Role::Unassigned,
             high_watermark,
@@ -108,6 +108,7 @@ impl<P, R> Replica<P, R> {
             removal_bound: 0,
             is_in_isr: false,
             min_isr,
+            replicas: ReplicaCounts::UNKNOWN,
             hands_over: false,
             leader_only_ack_offset: 0,
             flush_limit: i64::MAX,
@@ -125,7 +126,17 @@ impl<P, R> Replica<P, R> {
         self.high_watermark
     }
 
+    /// The size of the ISR that a write needs.
     pub fn min_isr(&self) -> usize {
+        self.min_isr_with(self.min_isr)
+    }
+
+    /// What [`Self::min_isr`] is with another setting of the topic.
+    pub fn min_isr_with(&self, setting: MinIsr) -> usize {
+        setting.for_replicas(self.replicas)
+    }
+
+    pub fn min_isr_setting(&self) -> MinIsr {
         self.min_isr
     }
 
@@ -216,6 +227,7 @@ impl<P, R> Replica<P, R> {
                 self.role = Role::Leader(leader);
             }
         }
+        self.replicas = partition.replica_counts();
         self.advance_high_watermark(log_end_offset, &mut effects);
         self.readers.wake_all(effects);
         RoleChange::Leading
@@ -226,6 +238,7 @@ impl<P, R> Replica<P, R> {
         partition: &metadata::Partition,
         mut effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) -> RoleChange {
+        self.replicas = partition.replica_counts();
         let (leader, leader_epoch) = (partition.leader, partition.leader_epoch);
         if let Role::Follower { leader: known, leader_epoch: epoch } = self.role
             && (known, epoch) == (leader, leader_epoch)
@@ -261,7 +274,7 @@ impl<P, R> Replica<P, R> {
         if leader.is_resigning() {
             return Err(Rejection::NotLeader);
         }
-        if acks_all && !leader.has_enough_in_sync(self.min_isr) {
+        if acks_all && !leader.has_enough_in_sync(self.min_isr()) {
             return Err(Rejection::NotEnoughReplicas);
         }
         Ok(leader.leader_epoch)
@@ -358,7 +371,7 @@ impl<P, R> Replica<P, R> {
     /// Sets the topic's `min.insync.replicas`, which may let the high watermark advance.
     pub fn set_min_isr(
         &mut self,
-        min_isr: usize,
+        min_isr: MinIsr,
         log_end_offset: i64,
         mut effects: impl FnMut(WaiterNotification<'_, P, R>),
     ) {
@@ -372,14 +385,14 @@ impl<P, R> Replica<P, R> {
         effects: &mut impl FnMut(WaiterNotification<'_, P, R>),
     ) {
         let Role::Leader(leader) = &self.role else { return };
-        let own_end = log_end_offset.min(self.flush_limit);
-        let next = leader.next_high_watermark(self.high_watermark, own_end, self.min_isr);
+        let (own_end, min_isr) = (log_end_offset.min(self.flush_limit), self.min_isr());
+        let next = leader.next_high_watermark(self.high_watermark, own_end, min_isr);
         assert!(next >= self.high_watermark && next <= log_end_offset);
         if next == self.high_watermark {
             return;
         }
         self.high_watermark = next;
-        let outcome = match leader.has_enough_in_sync(self.min_isr) {
+        let outcome = match leader.has_enough_in_sync(min_isr) {
             true => Ok(()),
             false => Err(Rejection::NotEnoughReplicasAfterAppend),
         };
@@ -460,18 +473,17 @@ impl<P, R> Replica<P, R> {
         log_end_offset: i64,
         peers: &PeerLiveness<'_>,
     ) -> IsrProposalOutcome {
+        let min_isr = self.min_isr();
         let Role::Leader(leader) = &mut self.role else { return IsrProposalOutcome::Nothing };
         let resignation = match self.hands_over {
             true => leader.resignation_isr(),
             // Keep the leadership while acks=1 records are unreplicated, or they would be lost.
             false if self.leader_only_ack_offset > self.high_watermark => None,
-            false => leader.isolation_handover_isr(self.min_isr, peers),
+            false => leader.isolation_handover_isr(min_isr, peers),
         };
         let change = match resignation {
             Some(isr) => IsrDecision::Propose(isr),
-            None => {
-                leader.decide_isr_change(self.high_watermark, log_end_offset, self.min_isr, peers)
-            }
+            None => leader.decide_isr_change(self.high_watermark, log_end_offset, min_isr, peers),
         };
         let isr = match change {
             IsrDecision::Nothing => return IsrProposalOutcome::Nothing,

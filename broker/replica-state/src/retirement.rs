@@ -73,11 +73,6 @@ pub fn spare_logs_to_delete(sizes: &[u64], mut free_bytes: u64) -> usize {
     sizes.iter().take_while(is_excess).count()
 }
 
-/// How many replicas must have verified the records.
-pub fn copies_required(min_isr: usize, replicas: usize) -> usize {
-    min_isr.clamp(1, replicas.max(1))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -89,7 +89,7 @@ impl ScriptRunner {
             partition,
             inactive: BTreeSet::new(),
             contacts: BTreeMap::new(),
-            replica: Replica::new(0, 2),
+            replica: Replica::new(0, metadata::MinIsr::new(Some(2))),
             log_end_offset: 0,
             producers: 0,
             proposal: None,
@@ -310,7 +310,11 @@ impl goldenscript::Runner for ScriptRunner {
                 self.partition.partition_epoch += 1;
                 let min = options.remove("min").map_or(Ok(2), |it| it.parse())?;
                 let (_, trace) = self.with_effects(|it, effects| {
-                    it.replica.set_min_isr(min, it.log_end_offset, effects);
+                    it.replica.set_min_isr(
+                        metadata::MinIsr::new(Some(min)),
+                        it.log_end_offset,
+                        effects,
+                    );
                 });
                 trace + &self.apply_partition_metadata()
             }

@@ -9,13 +9,14 @@ use kafka::messages::create_topics::{
     CreateTopicsRequest, CreateTopicsResponse,
 };
 use kafka::{ErrorCode, Str};
-use metadata::control::{CreateTopic, enables_tiering};
+use metadata::control::{CreateTopic, default_replication_factor, enables_tiering};
 use metadata::{BrokerId, Command, Record, Uuid};
 
 use super::RequestContext;
 use super::error::ApiError;
 use super::forward::{forward, request_timeout};
 use super::tier::check_may_enable;
+use super::topic_defaults::{fill_in_broker_defaults, with_replication_defaults};
 use crate::replica::dynamic_settings;
 
 /// The name of Kafka's metadata log, which clients may not create as a topic.
@@ -43,18 +44,16 @@ pub(super) async fn create_topics(
         }
     }
     let start = tokio::time::Instant::now();
-    let outcomes =
-        match super::topic_defaults::fill_in_broker_defaults(&context, &mut submitted, timeout)
-            .await
-        {
-            Ok(()) => {
-                let commands = Vec::from_iter(submitted.iter().cloned().map(Command::CreateTopic));
-                forward(&context, &commands, timeout.saturating_sub(start.elapsed())).await
-            }
-            Err(error) => vec![Err(error.into()); submitted.len()],
-        };
+    let outcomes = match fill_in_broker_defaults(&context, &mut submitted, timeout).await {
+        Ok(()) => {
+            let commands = Vec::from_iter(submitted.iter().cloned().map(Command::CreateTopic));
+            forward(&context, &commands, timeout.saturating_sub(start.elapsed())).await
+        }
+        Err(error) => vec![Err(error.into()); submitted.len()],
+    };
     let image = context.broker.image();
     let settings = dynamic_settings(&context.broker.settings, &image, context.broker.options.id);
+    let settings = with_replication_defaults(&settings, default_replication_factor(&image));
     for (command, outcome) in submitted.iter().zip(outcomes) {
         if let Ok(records) = &outcome {
             warn_if_controller_defaults_differ(command, records, &settings);
@@ -135,17 +134,18 @@ fn success_result(
     }
     let (num_partitions, replication_factor) = created_partitions_and_replication(records)
         .unwrap_or_else(|| expected_partitions_and_replication(command, settings));
-    let mut configs: Vec<CreatableTopicConfigs> = settings
-        .describe_topic(&command.configs)
-        .into_iter()
-        .map(|it| CreatableTopicConfigs {
-            name: Str::from_static(it.key.name),
-            value: it.value.map(Str::from),
-            read_only: it.read_only,
-            config_source: it.source.wire_id(),
-            is_sensitive: it.key.is_sensitive(),
-        })
-        .collect();
+    let mut configs: Vec<CreatableTopicConfigs> =
+        with_replication_defaults(settings, replication_factor.unsigned_abs().into())
+            .describe_topic(&command.configs)
+            .into_iter()
+            .map(|it| CreatableTopicConfigs {
+                name: Str::from_static(it.key.name),
+                value: it.value.map(Str::from),
+                read_only: it.read_only,
+                config_source: it.source.wire_id(),
+                is_sensitive: it.key.is_sensitive(),
+            })
+            .collect();
     configs.sort_by(|a, b| a.name.cmp(&b.name));
     CreatableTopicResult {
         name,

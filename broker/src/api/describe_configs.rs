@@ -9,10 +9,12 @@ use kafka::messages::describe_configs::{
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use kafka::{ErrorCode, Str};
+use metadata::control::{MIN_ISR_SOURCES, default_replication_factor};
 use metadata::{ClusterImage, ConfigResource};
 
 use super::config_resource::{ResourceType, resolve_resource};
 use super::error::{ApiError, error_fields};
+use super::topic_defaults::with_replication_defaults;
 use super::{RequestContext, loggers};
 use crate::replica::dynamic_settings;
 
@@ -107,10 +109,15 @@ fn describe_resource(
             if !image.topics.contains_key(name) {
                 return Err(ErrorCode::UnknownTopicOrPartition.into());
             }
+            let factor = image.partitions_of(name).map(|it| it.replica_counts().settled).max();
+            let settings = with_replication_defaults(settings, factor.unwrap_or(1));
             settings.describe_topic(own).into_iter().map(ConfigEntry::from).collect()
         }
         ConfigResource::Broker(_) => {
-            let known = settings.describe_broker().into_iter().map(ConfigEntry::from);
+            let known = with_replication_defaults(settings, default_replication_factor(image))
+                .describe_broker()
+                .into_iter()
+                .map(ConfigEntry::from);
             let prefixed = settings.listener_overrides();
             let unknown = unknown_key_entries(image, own)
                 .into_iter()
@@ -135,7 +142,8 @@ fn describe_resource(
 
 fn cluster_default_entries(own: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
     let source = Source::DynamicDefault.wire_id();
-    let entries = own.iter().map(|(name, value)| match config::known_key(name) {
+    let shown = own.iter().filter(|(name, _)| *name != MIN_ISR_SOURCES);
+    let entries = shown.map(|(name, value)| match config::known_key(name) {
         Some(key) => explicit_entry(name, key, Some(value), source),
         None => sensitive_entry(name, source),
     });
@@ -164,7 +172,8 @@ fn unknown_key_entries(image: &ClusterImage, own: &BTreeMap<String, String>) -> 
         cluster_wide.into_iter().flat_map(|it| it.keys()).filter(|it| !own.contains_key(*it));
     let own = own.keys().map(|name| (name, Source::DynamicBroker));
     let all = own.chain(cluster_wide.map(|name| (name, Source::DynamicDefault)));
-    let unknown = all.filter(|(name, _)| config::server_key(name).is_none());
+    let unknown =
+        all.filter(|(name, _)| *name != MIN_ISR_SOURCES && config::server_key(name).is_none());
     unknown.map(|(name, source)| sensitive_entry(name, source.wire_id())).collect()
 }
 

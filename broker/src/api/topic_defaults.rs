@@ -1,4 +1,4 @@
-//! The default partition count and replication factor for CreateTopics requests that omit them.
+//! The defaults of topics: the partition count, the replication factor and the minimum ISR.
 //!
 //! Kafka takes these defaults from the controller's configuration in KRaft mode, and from the
 //! broker's in ZooKeeper mode. Janus uses the controller's value if one is set, and otherwise this
@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use config::{Setting, setting};
+use config::{Setting, Settings, compared, server_key, setting};
+use metadata::MinIsr;
 use metadata::control::CreateTopic;
 
 use super::RequestContext;
@@ -15,6 +16,17 @@ use crate::control::SubmitError;
 
 const PARTITIONS: Setting<i32> = setting!("num.partitions");
 const FACTOR: Setting<i32> = setting!("default.replication.factor");
+
+/// `settings` with the defaults that are in force where `factor` replicas are possible.
+pub(super) fn with_replication_defaults(settings: &Settings, factor: usize) -> Settings {
+    let mut settings = settings.clone();
+    let factors = compared::REPLICATION_FACTORS.map(|it| (it, factor));
+    let minimums = compared::MIN_ISRS.map(|it| (it, MinIsr::new(None).for_factor(factor)));
+    for (name, value) in factors.into_iter().chain(minimums) {
+        settings.set_default(server_key(name).expect("they are keys of servers"), value);
+    }
+    settings
+}
 
 /// Fills in each topic's missing partition count and replication factor from this broker's
 /// configuration, unless the controller sets its own default.
@@ -39,7 +51,7 @@ pub(super) async fn fill_in_broker_defaults(
     // controllers, which report no settings.
     let own = |key: Setting<i32>| {
         let is_unset = controller.settings.iter().any(|it| it.key == key.name() && it.is_default);
-        if is_unset { settings.get(key) } else { -1 }
+        settings.get_if_set(key).filter(|_| is_unset).unwrap_or(-1)
     };
     for topic in topics.iter_mut().filter(|it| needs_default(it)) {
         if topic.partitions == -1 {

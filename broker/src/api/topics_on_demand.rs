@@ -40,13 +40,14 @@ pub(super) async fn create_topics_on_demand(
 }
 
 fn create_topic_command(broker: &Broker, name: &Str) -> Command {
-    if let Some(command) = internal_topics::creation_command(&broker.settings, name) {
+    if let Some(command) =
+        internal_topics::creation_command(&broker.settings, &broker.image(), name)
+    {
         return command;
     }
     // Pass -1 for a key that this broker's configuration does not set, so that the controller's
     // default applies.
-    let own =
-        |key: Setting<i32>| if broker.settings.is_set(key) { broker.settings.get(key) } else { -1 };
+    let own = |key: Setting<i32>| broker.settings.get_if_set(key).unwrap_or(-1);
     let replication_factor = own(setting!("default.replication.factor"));
     Command::CreateTopic(CreateTopic {
         name: (&**name).into(),

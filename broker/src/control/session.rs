@@ -56,6 +56,7 @@ pub struct SessionOptions {
     pub registration: Registration,
     /// How long to retry a rejected registration (`initial.broker.registration.timeout.ms`).
     pub registration_timeout_ms: i64,
+    pub declared: grpc::DeclaredSettings,
     pub deletion_settings: grpc::DeletionSettings,
     pub offers: MetadataCopyRequests,
     pub usage_requests: watch::Sender<grpc::UsageRequest>,
@@ -483,6 +484,7 @@ impl ControllerSession {
             principal: format!("broker {}", registration.id),
             client: String::new(),
             forwarded: None,
+            declared: Some(self.options.declared),
             build: Some(super::submit::to_wire(&registration.build)),
         });
         request.set_timeout(CALL_TIMEOUT);

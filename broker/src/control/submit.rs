@@ -217,6 +217,7 @@ impl ActiveControllerClient {
                 principal: requester.principal.clone(),
                 client: requester.client.clone(),
                 forwarded: requester.forwarded.clone(),
+                declared: None,
                 build: Some(self.build.clone()),
             });
             request.set_timeout(deadline.saturating_duration_since(Instant::now()));

@@ -35,6 +35,7 @@ pub(crate) fn start_broker(configured: &TestController) -> TestBroker {
         security_protocol: "PLAINTEXT".into(),
     };
     let options = SessionOptions {
+        declared: Default::default(),
         deletion_settings: Default::default(),
         cluster_id: CLUSTER.into(),
         credentials: Credentials::none(),

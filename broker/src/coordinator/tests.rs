@@ -172,7 +172,15 @@ impl<const STRICT: bool> Fixture<STRICT> {
         let log = Log::open(&path, LogConfig::KAFKA, SharedLogResources::new(0, 10), recovery, 0);
         let log = log.expect("an empty log");
         let disks = Arc::new(Disks::default());
-        let partition = Partition::new(id, Uuid::from_u128(1), log, 0, 1, Arc::default(), disks);
+        let partition = Partition::new(
+            id,
+            Uuid::from_u128(1),
+            log,
+            0,
+            metadata::MinIsr::new(Some(1)),
+            Arc::default(),
+            disks,
+        );
         let (sender, corrupt_partitions) = mpsc::channel(1);
         let images = ImagePublisher::default();
         Self {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use config::TopicSettings;
-use metadata::ConfigResource;
 use metadata::can_stop::Redundancy;
+use metadata::{ConfigResource, MinIsr};
 
 use crate::broker::Broker;
 use crate::replica::dynamic_settings;
@@ -28,7 +28,7 @@ pub(super) fn check(broker: &Broker, allow_downtime: bool) -> Result<(), String>
                 .iter()
                 .filter(|id| **id != me && image.is_active(**id))
                 .count(),
-            required: required.max(1) as usize,
+            required: MinIsr::new(required).of(partition),
         };
         redundancy.stop_blocker(allow_downtime, format_args!("partition {}", partition.id))
     });

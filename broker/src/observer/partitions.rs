@@ -29,8 +29,7 @@ impl Replica<'_> {
     }
 
     fn leads_and_isr_vs_min_isr_is(&self, how: std::cmp::Ordering) -> bool {
-        // The effective `min.insync.replicas` is capped at the number of replicas.
-        let min_isr = self.measured.map_or(1, |it| it.min_isr).min(self.partition.replicas.len());
+        let min_isr = self.measured.map_or(1, |it| it.min_isr);
         self.leads && self.partition.isr.len().cmp(&min_isr) == how
     }
 

@@ -24,7 +24,7 @@ use metadata::ClusterImage;
 use mutants::RecoveryPath;
 use partition_log::{RemovalReason, stray};
 use records::BatchHeader;
-use replica_state::{RetiredRecords, copies_required};
+use replica_state::RetiredRecords;
 use strays::{StrayId, StrayReason, VerifyRequest};
 use tokio::time::{Instant, sleep};
 
@@ -116,7 +116,7 @@ impl RetiredLogCleaner {
             let (id, started, partition_epoch) =
                 (entry.stray.id(), Instant::now(), partition.partition_epoch);
             let retry = earlier.remove(&id).filter(|it| it.partition_epoch == partition_epoch);
-            let required = copies_required(config.min_isr, partition.replicas.len());
+            let required = config.min_isr.of(partition);
             let outcome = if records.has_expired(
                 config.log.effective_retention_ms(),
                 config.log.delete,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use config::{CompressionType, DynamicSettings, Settings, TieringSettings, TopicSettings, setting};
 use metadata::control::enables_tiering;
-use metadata::{BrokerId, ClusterImage, ConfigResource, MirrorState, Topic};
+use metadata::{BrokerId, ClusterImage, ConfigResource, MinIsr, MirrorState, Topic};
 use partition_log::LogConfig;
 use records::Codec;
 
@@ -13,7 +13,7 @@ use records::Codec;
 #[derive(Clone)]
 pub(super) struct TopicConfig {
     pub(super) log: LogConfig,
-    pub(super) min_isr: usize,
+    pub(super) min_isr: MinIsr,
     pub(super) mirror: Option<MirrorState>,
     pub(super) tiering: TieringSettings,
 }
@@ -27,7 +27,9 @@ pub(crate) fn dynamic_settings(
     let values =
         |resource| image.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
     let defaults = values(ConfigResource::BrokerDefault);
-    let own = values(ConfigResource::Broker(me));
+    let mut own = values(ConfigResource::Broker(me));
+    // All leaders must apply the value that the controller publishes, which counts this one.
+    own.remove("min.insync.replicas");
     settings.with_dynamic(&defaults, &own)
 }
 
@@ -123,7 +125,7 @@ fn resolve(broker: &DynamicSettings, image: &ClusterImage, topic: &str) -> Topic
     };
     TopicConfig {
         log,
-        min_isr: topic.min_insync_replicas.max(1) as usize,
+        min_isr: MinIsr::new(topic.min_insync_replicas),
         mirror,
         tiering: TieringSettings {
             // The records of a stopped mirror may yet be truncated.

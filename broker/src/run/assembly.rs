@@ -106,6 +106,10 @@ pub(super) fn assemble(
             registration,
             registration_timeout_ms: settings
                 .get(setting!("initial.broker.registration.timeout.ms").widen_to_i64()),
+            declared: grpc::DeclaredSettings {
+                min_insync_replicas: settings
+                    .get_if_set(setting!("min.insync.replicas").allow_static()),
+            },
             deletion_settings: super::usage::deletion_settings(&settings),
             offers: Default::default(),
             usage_requests: Default::default(),

@@ -67,7 +67,7 @@ fn record_partition_change(
     let topic = known.topics.get(&after.id.topic)?;
     let replica = broker.replicas.find(topic.id, after.id.partition).ok()?;
     replica.offsets().ok().filter(|it| it.log_end_offset > 0)?;
-    let min_isr = replica.min_isr().min(after.replicas.len());
+    let min_isr = replica.min_isr().of(after);
     let [before, after] = [known.partitions.get(&after.id)?, after].map(|it| LeaderState {
         leader: it.leader,
         leader_epoch: it.leader_epoch,

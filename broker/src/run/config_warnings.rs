@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use config::Settings;
+use metadata::control::MIN_ISR_SOURCES;
 use metadata::{ClusterImage, ConfigResource, Record};
 
 use crate::replica::dynamic_settings;
@@ -54,7 +55,8 @@ impl ConfigWarnings {
                 dynamic_settings(settings, image, settings.node_id()).dynamic_warnings();
             let own = [ConfigResource::BrokerDefault, ConfigResource::Broker(settings.node_id())];
             let names = own.iter().filter_map(|it| image.configs.get(it)).flat_map(|it| it.keys());
-            let unknown = names.filter(|it| config::known_key(it).is_none());
+            let unknown =
+                names.filter(|it| *it != MIN_ISR_SOURCES && config::known_key(it).is_none());
             current.extend(
                 unknown.map(|it| format!("dynamic configuration: ignoring the unknown key {it:?}")),
             );

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use grpc::{FencedBroker, PartitionSize, UsageReport, UsageRequest};
+use metadata::control::can_grow;
 use metadata::healing::FencingTimes;
 use metadata::{ClusterImage, Partition};
 use tokio::time::Instant;
@@ -69,8 +70,11 @@ pub(super) async fn serve_disk_usage_requests(
     while requests.changed().await.is_ok() {
         let (request, measured) = (*requests.borrow_and_update(), broker.clone());
         // A broker on which healing and balancing are disabled would not throttle their reassignments.
-        // Without its report, the controller plans none to it.
-        if !broker.replicas.throttles().limits_automatic_moves() {
+        // Without its report, the controller plans none to it. But a missing copy cannot wait.
+        let image = broker.image();
+        if !broker.replicas.throttles().limits_automatic_moves()
+            && !image.partitions.values().any(|it| can_grow(&image, it))
+        {
             continue;
         }
         let Ok(usage) = blocking::run(move || measure_disk_usage(&measured, request)).await else {

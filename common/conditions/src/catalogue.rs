@@ -330,7 +330,7 @@ catalogue! {
     }
     TOPIC_LACKS_REPLICAS {
         name: "topic_lacks_replicas",
-        title: "topic with fewer replicas than it was given",
+        title: "topic with too few replicas",
         severity: Severity::Notice,
         logged_by: LoggedBy::MonitorAsWarning,
         remedy: "run `janus topics move TOPIC --replication-factor N`, with the number that it \

@@ -40,6 +40,21 @@ const CLUSTER_WIDE: &[&str] = &[
     "janus.authorizer.audit.only",
 ];
 
+/// The keys whose default is the replication factor that the cluster's size allows.
+pub const REPLICATION_FACTORS: [&str; 4] = [
+    "default.replication.factor",
+    "offsets.topic.replication.factor",
+    "transaction.state.log.replication.factor",
+    "share.coordinator.state.topic.replication.factor",
+];
+
+/// The keys whose default depends on the replication factor.
+pub const MIN_ISRS: [&str; 3] = [
+    "min.insync.replicas",
+    "transaction.state.log.min.isr",
+    "share.coordinator.state.topic.min.isr",
+];
+
 /// The config keys that should be equal on all brokers, and equal on all controllers. Brokers are
 /// not compared with controllers, because their listeners differ.
 pub const PER_ROLE: &[&str] = &[

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::key::{list_elements, parse_bool};
-use crate::{Key, Settings, Source, topic_key};
+use crate::{Key, Settings, Source, setting, topic_key};
 
 /// The effective topic configuration that a partition's log uses.
 #[derive(Clone, Debug, PartialEq)]
@@ -31,7 +31,8 @@ pub struct TopicSettings {
     pub flush_messages: i64,
     pub flush_at_min_isr: bool,
     pub flush_ms: i64,
-    pub min_insync_replicas: i32,
+    /// `None` unless someone has set it, because the default depends on a partition's replicas.
+    pub min_insync_replicas: Option<i32>,
     pub unclean_leader_election: bool,
     pub compression_type: CompressionType,
     pub message_timestamp_type: TimestampType,
@@ -130,7 +131,9 @@ impl TopicSettings {
             flush_messages: long("flush.messages"),
             flush_at_min_isr: flag("janus.flush.at.min.isr"),
             flush_ms: long("flush.ms"),
-            min_insync_replicas: int("min.insync.replicas"),
+            min_insync_replicas: (topic.contains_key("min.insync.replicas")
+                || broker.is_set(setting!("min.insync.replicas")))
+            .then(|| int("min.insync.replicas")),
             unclean_leader_election: flag("unclean.leader.election.enable"),
             compression_type: match value("compression.type").as_str() {
                 "uncompressed" => CompressionType::Uncompressed,
@@ -151,7 +154,6 @@ impl TopicSettings {
 }
 
 impl Default for TopicSettings {
-    /// Kafka's default topic configuration.
     fn default() -> Self {
         Self::resolve(&Settings::default(), &BTreeMap::new())
     }
@@ -261,7 +263,7 @@ mod tests {
         assert_eq!(one.node_id(), 1, "a read-only key does not change");
         let own = topic(&[("retention.ms", "4"), ("cleanup.policy", "compact,delete")]);
         let settings = TopicSettings::resolve(&one, &own);
-        assert_eq!((settings.retention_ms, settings.min_insync_replicas), (4, 2));
+        assert_eq!((settings.retention_ms, settings.min_insync_replicas), (4, Some(2)));
         assert_eq!((settings.delete, settings.compact), (true, true));
         let segments = topic(&[("internal.segment.bytes", "1000")]);
         assert_eq!(TopicSettings::resolve(&one, &segments).segment_bytes, 1000);

@@ -12,7 +12,7 @@ use crate::watch::CommittedImage;
 
 /// Follows the images of one term. Counting may be slow, so other tasks do it, in any order.
 pub(crate) struct AvailabilityRecorder {
-    default_min_isr: i32,
+    default_min_isr: Option<i32>,
     last: Mutex<Option<Counted>>,
 }
 
@@ -24,7 +24,7 @@ struct Counted {
 
 impl AvailabilityRecorder {
     /// Starts with the image that the controller has loaded.
-    pub(crate) fn begin(default_min_isr: i32, loaded: CommittedImage) -> Arc<Self> {
+    pub(crate) fn begin(default_min_isr: Option<i32>, loaded: CommittedImage) -> Arc<Self> {
         let recorder = Arc::new(Self { default_min_isr, last: Mutex::default() });
         let counting = recorder.clone();
         tokio::spawn(async move { counting.update(loaded) });

@@ -76,9 +76,9 @@ impl ControllerConditions {
         })
     }
 
-    /// The `min.insync.replicas` of a controller's file applies only at a cluster's first start.
+    /// A user's dynamic `min.insync.replicas`, or a higher one in another file, overrides this controller's.
     fn list_overridden_min_isr(&self, image: &ClusterImage, list: &mut ConditionList) {
-        let own = self.defaults.min_insync_replicas;
+        let Some(own) = self.defaults.min_insync_replicas else { return };
         let config = image.configs.get(&ConfigResource::BrokerDefault);
         let in_force = config.and_then(|it| it.get("min.insync.replicas"));
         if let Some(in_force) = in_force.filter(|it| own > 1 && it.parse() != Ok(own)) {

@@ -34,6 +34,7 @@ struct Shared {
     survey: UsageSurvey,
     settings: StaticSettings,
     status: Arc<Status>,
+    is_growth_blocked: bool,
 }
 
 impl Default for HealingState {
@@ -115,7 +116,9 @@ impl HealingState {
         for id in metadata::control::brokers_without_rack(image) {
             list.add(kinds::BROKER_WITHOUT_RACK, format_args!("broker {id} has no broker.rack"));
         }
-        for (topic, factor) in metadata::control::topics_lacking_replicas(image) {
+        let is_growth_blocked = self.lock().is_growth_blocked;
+        for (topic, factor) in metadata::control::topics_lacking_replicas(image, is_growth_blocked)
+        {
             list.add(
                 kinds::TOPIC_LACKS_REPLICAS,
                 format_args!("topic {topic} has partitions with fewer than {factor} replicas"),
@@ -232,11 +235,6 @@ impl HealingDriver {
         let Some(mut healer) = self.healer.take() else { return };
         let committed = std::mem::take(&mut self.committed);
         let options = self.defaults.with_dynamic(image);
-        if !options.moves_replicas() {
-            self.healer = Some(Healer::default());
-            self.state.lock().survey = UsageSurvey::default();
-            return self.state.set_status(Status::Off);
-        }
         let mut shared = self.state.lock();
         let now = self.state.started.elapsed();
         let (fenced_for, usage) =
@@ -261,7 +259,7 @@ impl HealingDriver {
         let Some(running) = &mut self.running else { return std::future::pending().await };
         let ended = running.await;
         self.running = None;
-        let (healer, options, Step { plan, status, wants_usage }) = match ended {
+        let (healer, options, Step { plan, status, wants_usage, is_growth_blocked }) = match ended {
             Ok(ended) => ended,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             // The runtime is shutting down.
@@ -270,6 +268,7 @@ impl HealingDriver {
         self.healer = Some(healer);
         self.planned = (!plan.is_empty()).then_some((options, plan));
         self.state.set_status(status);
+        self.state.lock().is_growth_blocked = is_growth_blocked;
         if wants_usage {
             self.state.lock().survey.start(self.state.started.elapsed());
         }

@@ -201,6 +201,9 @@ impl ControllerNode {
         let standby = StandbyRegistrar {
             me: me.clone(),
             build: options.build.clone(),
+            declared: grpc::DeclaredSettings {
+                min_insync_replicas: options.defaults.min_insync_replicas,
+            },
             leadership: leadership.clone(),
             peers: peers.clone(),
             unregistered: monitor.unregistered.clone(),

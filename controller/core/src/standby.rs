@@ -47,6 +47,7 @@ pub(crate) fn is_unregistered_voter(reply: &DescribeQuorumReply, id: ControllerI
 pub(crate) struct StandbyRegistrar {
     pub(crate) me: Controller,
     pub(crate) build: Build,
+    pub(crate) declared: grpc::DeclaredSettings,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) peers: Peers,
     /// Notified while the leader has this controller as a voter, but not its registration.
@@ -120,6 +121,7 @@ impl StandbyRegistrar {
             principal: format!("controller {}", self.me.id),
             client: String::new(),
             forwarded: None,
+            declared: Some(self.declared),
             build: Some(features::to_wire(&self.build)),
         });
         request.set_timeout(SUBMIT_DEADLINE);

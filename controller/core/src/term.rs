@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture};
 use futures::{FutureExt, future};
+use metadata::control::{DeclareSettings, Server};
 use metadata::features::DATA_SAFETY;
 use metadata::identity::StoreConflict;
 use metadata::{
@@ -177,6 +178,11 @@ impl<'a> ActiveControllerTerm<'a> {
         }
         queue.push_back(CommandRequest::internal(Command::Reconcile));
         queue.push_back(CommandRequest::internal(Command::RegisterController(options.me.clone())));
+        queue.push_back(CommandRequest::internal(Command::DeclareSettings(DeclareSettings {
+            server: Server::Controller(options.me.id),
+            incarnation: options.me.incarnation,
+            min_insync_replicas: options.defaults.min_insync_replicas,
+        })));
         let now = Instant::now();
         let probe_absent_at = options.probe_on_takeover.then_some(now + TAKEOVER_GRACE);
         let balance_at = options.balance.map(|_| now + FIRST_BALANCE);

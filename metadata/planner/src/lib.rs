@@ -37,7 +37,7 @@ pub use self::rebalance::rebalance;
 pub use self::replace::{
     Blocked, DrainError, LeavingReplica, Obstacle, ReplacementPlan, drain, replace,
 };
-pub use self::resize::{FORMER_REPLICATION_FACTOR, ResizeError, resize};
+pub use self::resize::{FORMER_REPLICATION_FACTOR, ResizeError, grow, resize};
 pub use self::stripe::{PlacementError, stripe};
 
 /// The client id with which a tool submits the replicas that the planner chose. The partition does

@@ -63,6 +63,28 @@ pub fn resize(layout: &ReplicaLayout, factor: usize) -> Result<Vec<Placement>, R
     Ok(plan.finish())
 }
 
+/// Plans to give the partitions at the ascending `positions` up to `factor` replicas, as far as there
+/// are brokers for them. At most `changes_max` partitions change.
+pub fn grow(
+    layout: &ReplicaLayout,
+    positions: &[usize],
+    factor: usize,
+    changes_max: usize,
+) -> Vec<Placement> {
+    let mut plan = AssignmentPlan::of(layout);
+    let has_grown = |&index: &usize| {
+        while plan.replicas(index).len() < factor
+            && let Ok(target) = choose_target(layout, &plan, index, NO_BROKER)
+        {
+            plan.set_replicas(index, [plan.replicas(index), &[target]].concat());
+        }
+        plan.replicas(index).len() > layout.partitions[index].replicas.len()
+    };
+    let changed = Vec::from_iter(positions.iter().copied().filter(has_grown).take(changes_max));
+    leaders::even_out(&mut plan, &changed, usize::MAX);
+    plan.finish()
+}
+
 fn error_of(of: &Placement, obstacle: Obstacle, factor: usize, placed: &[i32]) -> ResizeError {
     let partition = format!("{}-{}", of.topic, of.partition);
     match obstacle {

@@ -6,7 +6,7 @@ use config::{DynamicSettings, Settings, Type};
 
 use super::election::{ElectionRules, edit_partition_and_elect};
 use super::state::{CommandContext, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};
-use super::{AlterConfigs, CommandResult, ConfigOperation, tier_settings, topic};
+use super::{AlterConfigs, CommandResult, ConfigOperation, min_isr, tier_settings, topic};
 use crate::{ClusterImage, Config, ConfigResource, ControlError, Partition, Record};
 
 /// The maximum size of one resource's configuration, which must fit as JSON in a znode of 1 MiB.
@@ -14,16 +14,15 @@ use crate::{ClusterImage, Config, ConfigResource, ControlError, Partition, Recor
 const CONFIG_BYTES_MAX: usize = 1_000_000;
 
 /// Handles AlterConfigs and IncrementalAlterConfigs. Returns no records if nothing changes.
-///
-/// Two keys affect partitions. A lower `min.insync.replicas` may let leaders advance the high
-/// watermark again, so the ELR is cleared *before* the new value takes effect. When
-/// `unclean.leader.election.enable` becomes true, leaderless partitions get a leader.
 pub(super) fn alter(state: CommandContext<'_>, request: &AlterConfigs) -> CommandResult {
     check_resource(state, &request.resource)?;
     let before = state.image.configs.get(&request.resource);
     let before = before.map(|it| (**it).clone()).unwrap_or_default();
-    let after = apply_config_operations(&before, request)?;
+    let mut after = apply_config_operations(&before, request)?;
     validate_config_change(state, &request.resource, &before, &after)?;
+    if request.resource == ConfigResource::BrokerDefault {
+        min_isr::apply_users_change(state.image, request, &before, &mut after);
+    }
     let deleted_tiers = tier_settings::deletions_on_disable(state.image, request, &before, &after)?;
     if request.validate_only {
         return Ok(Vec::new());
@@ -31,19 +30,32 @@ pub(super) fn alter(state: CommandContext<'_>, request: &AlterConfigs) -> Comman
     if after == before {
         return Ok(deleted_tiers);
     }
-    let config = Record::Config(Config { resource: request.resource.clone(), values: after });
+    Ok([replace_values(state, &request.resource, after), deleted_tiers].concat())
+}
+
+/// The records that give a resource these configs.
+///
+/// Two keys affect partitions. A lower `min.insync.replicas` may let leaders advance the high
+/// watermark again, so the ELR is cleared *before* the new value takes effect. When
+/// `unclean.leader.election.enable` becomes true, leaderless partitions get a leader.
+pub(super) fn replace_values(
+    state: CommandContext<'_>,
+    resource: &ConfigResource,
+    values: BTreeMap<String, String>,
+) -> Vec<Record> {
+    let config = Record::Config(Config { resource: resource.clone(), values });
     let mut image = state.image.clone();
     image.apply(&config);
     let changed = |key: &str| {
         let value = |image: &ClusterImage| {
-            image.configs.get(&request.resource).and_then(|values| values.get(key).cloned())
+            image.configs.get(resource).and_then(|values| values.get(key).cloned())
         };
         value(state.image) != value(&image)
     };
     let next = CommandContext { image: &image, ..state };
     let mut records = Vec::new();
     if changed(MIN_INSYNC_REPLICAS) {
-        let eligible = partitions_of(state, &request.resource)
+        let eligible = partitions_of(state, resource)
             .filter(|it| !it.elr.is_empty() || !it.states.last_known_elr.is_empty());
         records.extend(
             eligible
@@ -53,15 +65,14 @@ pub(super) fn alter(state: CommandContext<'_>, request: &AlterConfigs) -> Comman
     let settled: BTreeSet<_> = records.iter().map(|it| it.id.clone()).collect();
     let mut records: Vec<Record> = records.into_iter().map(Record::from).collect();
     records.push(config);
-    records.extend(deleted_tiers);
     if changed(UNCLEAN_LEADER_ELECTION) {
-        let leaderless = partitions_of(state, &request.resource)
+        let leaderless = partitions_of(state, resource)
             .filter(|it| it.leader.is_none() && !settled.contains(&it.id));
         let led = leaderless
             .filter_map(|it| edit_partition_and_elect(it, ElectionRules::new(next), |_| {}));
         records.extend(led.map(Record::from));
     }
-    Ok(records)
+    records
 }
 
 /// Validates the configuration of a topic that is about to be created.
@@ -221,9 +232,8 @@ fn validate_config_change(
     check_size(after)
 }
 
-/// While ELR is enabled, rejects setting `min.insync.replicas` per broker or removing its
-/// cluster-wide value. The controller and the partition leaders must use the same value. The rules
-/// and error messages are Kafka's.
+/// While ELR is enabled, rejects setting `min.insync.replicas` per broker. The controller and the
+/// partition leaders must use the same value. The error message is Kafka's.
 fn check_min_insync_replicas(
     state: CommandContext<'_>,
     resource: &ConfigResource,
@@ -237,9 +247,6 @@ fn check_min_insync_replicas(
     match resource {
         ConfigResource::Broker(_) if new.is_some() => Err(ControlError::InvalidConfig(
             "Broker-level min.insync.replicas cannot be altered while ELR is enabled.".into(),
-        )),
-        ConfigResource::BrokerDefault if new.is_none() => Err(ControlError::InvalidConfig(
-            "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.".into(),
         )),
         _ => Ok(()),
     }

@@ -12,6 +12,7 @@ mod configs;
 mod election;
 mod features;
 pub mod healing;
+mod min_isr;
 mod mirror;
 mod mode;
 mod partition;
@@ -39,6 +40,7 @@ pub use self::features::{
     OlderReleaseRunning, Server, SupportedLevelReport, UpdateFeatures, check_command_level,
     restrict_outcome_to_level,
 };
+pub use self::min_isr::{DeclareSettings, MIN_ISR_SOURCES, without_derived_configs};
 pub use self::mirror::{MirrorChange, MirrorCommand, check_mirror_name};
 pub use self::precondition::check_disruption;
 use self::state::CommandContext;
@@ -50,7 +52,10 @@ use crate::{
     BrokerId, ClusterImage, ConfigResource, Controller, ControllerId, Listener, ModeRecord, Record,
     ReplicaState, TopicPartition, UserCredential, deletion_proof,
 };
-pub use placement::{brokers_without_rack, empty_brokers, topics_lacking_replicas};
+pub use placement::{
+    brokers_without_rack, can_grow, default_replication_factor, empty_brokers,
+    topics_lacking_replicas,
+};
 
 /// The message of the [`ControlError::PolicyViolation`] for `delete.topic.enable=false`.
 pub const DELETION_DISABLED: &str = "Topic deletion is disabled.";
@@ -175,6 +180,9 @@ pub enum Command {
     },
     Mirror(MirrorCommand),
     Tier(TierCommand),
+    /// The active controller adds this after a registration. It is never sent, so it stays last.
+    #[serde(skip)]
+    DeclareSettings(DeclareSettings),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -197,7 +205,8 @@ pub struct CreateTopic {
     pub id: Uuid,
     /// The number of partitions, or -1 for `num.partitions`.
     pub partitions: i32,
-    /// The replication factor, or -1 for `default.replication.factor`.
+    /// The replication factor, or -1 for `default.replication.factor`. If that is not set, or the
+    /// topic is internal, -1 means [`default_replication_factor`].
     pub replication_factor: i16,
     /// The replicas of each partition. If empty, the controller places them.
     pub assignments: Vec<Vec<BrokerId>>,
@@ -297,7 +306,10 @@ fn decide_changes(
     match command {
         Command::RegisterBroker(it) => broker::register(state, it),
         Command::RegisterController(it) => Ok(broker::register_controller(state, it)),
-        Command::UnregisterBroker { id } => broker::unregister(state, *id),
+        Command::DeclareSettings(it) => Ok(min_isr::declare(state, it)),
+        Command::UnregisterBroker { id } => {
+            broker::unregister(state, *id).map(|it| min_isr::with_consequences(state, it))
+        }
         Command::FenceBroker { id, epoch } => broker::fence(state, *id, *epoch),
         Command::UnfenceBroker { id, epoch } => broker::unfence(state, *id, *epoch),
         Command::BeginControlledShutdown { id, epoch } => {
@@ -341,8 +353,12 @@ fn decide_changes(
         Command::Mirror(it) => mirror::decide(state, it),
         Command::Tier(it) => tier::decide(state, it),
         Command::ChangeMode(wanted) => mode::start_or_abort_switch(state, wanted),
-        Command::RemoveController { id } => Ok(broker::remove_controller(state, *id)),
-        Command::UpdateFeatures(it) => features::update(image, it),
+        Command::RemoveController { id } => {
+            Ok(min_isr::with_consequences(state, broker::remove_controller(state, *id)))
+        }
+        Command::UpdateFeatures(it) => {
+            features::update(image, it).map(|it| min_isr::with_consequences(state, it))
+        }
         Command::CreateAcls(it) => access::create_acls(image, it),
         Command::DeleteAcls(it) => Ok(access::delete_acls(image, it)),
         Command::AlterUserCredential(it) => access::alter_credential(image, it),

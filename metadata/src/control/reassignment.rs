@@ -10,7 +10,10 @@ use std::sync::Arc;
 use super::election::{ElectionRules, edit_partition_and_elect};
 use super::state::CommandContext;
 use super::{CommandResult, placement, replica_states, topic};
-use crate::{BrokerId, BrokerIds, ControlError, LogFacts, Partition, Record, TopicPartition, Uuid};
+use crate::{
+    BrokerId, BrokerIds, ControlError, FactorSource, LogFacts, Partition, Record, TopicPartition,
+    Uuid,
+};
 
 /// Starts or changes a reassignment; `None` cancels the one in progress. Returns no records if the
 /// partition already has the requested assignment. `is_explicit` is the new value of
@@ -80,8 +83,28 @@ fn begin(
     if let Some(is_explicit) = is_explicit {
         after.states = after.states.with_explicit_assignment(is_explicit);
     }
+    let source = factor_source(partition, target, is_explicit);
+    after.states = after.states.with_factor_source(source);
     topic::check_size_after_reassignment(state, partition, &after)?;
     Ok(edit_partition_and_elect(partition, ElectionRules::new(state), |it| *it = after))
+}
+
+/// Who has decided the replication factor once `partition` is reassigned to `target`.
+fn factor_source(
+    partition: &Partition,
+    target: &[BrokerId],
+    is_explicit: Option<bool>,
+) -> FactorSource {
+    let (before, after) = (partition.target_replicas().count(), target.len());
+    match is_explicit {
+        Some(true) => FactorSource::Unrecorded,
+        // A plan that moves nothing confirms the factor.
+        None if !partition.is_reassigning() && *partition.replicas == *target => FactorSource::User,
+        _ if after == before || after > before && partition.follows_cluster() => {
+            partition.states.factor_source
+        }
+        _ => FactorSource::User,
+    }
 }
 
 fn cancel(

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::election::{ElectionRules, edit_partition_and_elect};
-use super::state::{CommandContext, MIN_INSYNC_REPLICAS};
+use super::state::CommandContext;
 use super::{CommandResult, mirror};
 use crate::{Cluster, Config, ConfigResource, ControlError, Record, Topic, TopicPartition};
 
-/// Records the cluster id. With ELR enabled it also sets a cluster-wide `min.insync.replicas`,
-/// because the controller and the leaders must agree on that value.
+/// Records the cluster id.
 pub(super) fn form_cluster(state: CommandContext<'_>, cluster_id: &str) -> CommandResult {
     match state.image.cluster_id.as_deref() {
         Some(id) if id == cluster_id => return Ok(Vec::new()),
@@ -21,14 +20,7 @@ pub(super) fn form_cluster(state: CommandContext<'_>, cluster_id: &str) -> Comma
         None => {}
     }
     config::directory::ClusterId::parse(cluster_id).map_err(ControlError::InvalidRequest)?;
-    let mut records = Vec::new();
-    if state.defaults.elr_enabled {
-        let value = state.defaults.min_insync_replicas.to_string();
-        let values = BTreeMap::from([(MIN_INSYNC_REPLICAS.to_string(), value)]);
-        records.push(Record::Config(Config { resource: ConfigResource::BrokerDefault, values }));
-    }
-    records.push(Record::Cluster(Cluster { id: cluster_id.to_string() }));
-    Ok(records)
+    Ok(vec![Record::Cluster(Cluster { id: cluster_id.to_string() })])
 }
 
 /// Completes the interrupted changes of the previous controller. Removes partitions and

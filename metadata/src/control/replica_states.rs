@@ -6,7 +6,8 @@
 //! empty log, but only once.
 
 use super::state::CommandContext;
-use crate::{BrokerId, Partition, ReplicaStates};
+use crate::features::RELEASE_0_6;
+use crate::{BrokerId, FULL_REPLICATION_FACTOR, FactorSource, Partition, ReplicaStates};
 
 /// Updates `after.states` when a partition changes from `before` to `after`.
 pub(super) fn update(
@@ -34,7 +35,22 @@ pub(super) fn update(
         states.last_known_elr.clear();
     }
     states.removed.clear();
+    // A move counts with the smaller of its two assignments, because it may be cancelled.
+    let factor = after.replica_counts().settled.min(after.target_replicas().count());
+    states.factor_source = stored_factor_source(state, states.factor_source, factor);
     after.states = states.into();
+}
+
+/// What a partition with `factor` replicas stores of `source`.
+pub(super) fn stored_factor_source(
+    state: CommandContext<'_>,
+    source: FactorSource,
+    factor: usize,
+) -> FactorSource {
+    match factor < FULL_REPLICATION_FACTOR && state.image.janus_version() >= RELEASE_0_6 {
+        true => source,
+        false => FactorSource::Unrecorded,
+    }
 }
 
 /// Updates the replica states after an unclean election of the partition's leader. The leader's log

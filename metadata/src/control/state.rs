@@ -6,7 +6,7 @@ use std::time::Duration;
 use config::setting;
 use mutants::Mutant;
 
-use crate::{BrokerId, ClusterImage, ConfigResource, ControlError, Partition};
+use crate::{BrokerId, ClusterImage, ConfigResource, ControlError, MinIsr, Partition};
 
 pub(super) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 pub(super) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
@@ -16,8 +16,9 @@ pub(super) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable
 #[derive(Clone, Debug, PartialEq)]
 pub struct ControllerSettings {
     pub num_partitions: i32,
-    pub default_replication_factor: i16,
-    pub min_insync_replicas: i32,
+    /// `None` if the file does not set it, and likewise below.
+    pub default_replication_factor: Option<i16>,
+    pub min_insync_replicas: Option<i32>,
     pub unclean_leader_election: bool,
     /// Keep eligible leader replicas (KIP-966).
     pub elr_enabled: bool,
@@ -33,11 +34,11 @@ pub struct ControllerSettings {
 impl ControllerSettings {
     /// Reads the defaults from a controller's `server.properties`.
     pub fn new(settings: &config::Settings) -> Self {
-        let factor = settings.get(setting!("default.replication.factor"));
+        let factor = settings.get_if_set(setting!("default.replication.factor"));
         Self {
             num_partitions: settings.get(setting!("num.partitions")),
-            default_replication_factor: i16::try_from(factor).unwrap_or(i16::MAX),
-            min_insync_replicas: settings.get(setting!(MIN_INSYNC_REPLICAS).allow_static()),
+            default_replication_factor: factor.map(|it| i16::try_from(it).unwrap_or(i16::MAX)),
+            min_insync_replicas: settings.get_if_set(setting!(MIN_INSYNC_REPLICAS).allow_static()),
             unclean_leader_election: settings.get(setting!(UNCLEAN_LEADER_ELECTION).allow_static()),
             elr_enabled: true,
             healing: crate::healing::Options::new(settings),
@@ -100,11 +101,10 @@ impl<'a> CommandContext<'a> {
     }
 }
 
-/// `min.insync.replicas` of a partition's topic, capped at the number of replicas.
-pub fn effective_min_isr(image: &ClusterImage, partition: &Partition, default: i32) -> usize {
+/// The size of the ISR that a write to the partition needs. `own` is the value in this server's file.
+pub fn effective_min_isr(image: &ClusterImage, partition: &Partition, own: Option<i32>) -> usize {
     let value = topic_config_or_cluster_default(image, &partition.id.topic, MIN_INSYNC_REPLICAS);
-    let value = value.and_then(|it| it.trim().parse::<i32>().ok());
-    usize::try_from(value.unwrap_or(default)).unwrap_or(0).min(partition.replicas.len())
+    MinIsr::new(value.and_then(|it| it.trim().parse().ok()).or(own)).of(partition)
 }
 
 /// The topic's value of `key`, or else the cluster-wide broker default of the same name.

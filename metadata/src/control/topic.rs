@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::state::CommandContext;
-use super::{CommandResult, CreateTopic, TopicSelector, configs, placement, tier};
+use super::{CommandResult, CreateTopic, TopicSelector, configs, placement, replica_states, tier};
 use crate::assignment_size::{
     ASSIGNMENT_BYTES_MAX, Assignment, MOVING_ASSIGNMENT_BYTES_MAX, json_bytes,
 };
 use crate::{
-    BrokerId, BrokerIds, Config, ConfigResource, ControlError, LogFacts, Partition, Record,
-    ReplicaStates, Topic, TopicPartition,
+    BrokerId, BrokerIds, Config, ConfigResource, ControlError, FactorSource, LogFacts, Partition,
+    Record, ReplicaStates, Topic, TopicPartition, is_internal_topic,
 };
 
 /// The maximum length of a topic name, as in Kafka. It leaves space for the partition number in a
@@ -36,7 +36,7 @@ pub(super) fn create(state: CommandContext<'_>, request: &CreateTopic) -> Comman
         return Err(ControlError::InvalidRequest(reason));
     }
     configs::check_topic(state, &request.name, &request.configs)?;
-    let assignments = validate_or_place_assignments(state, request)?;
+    let (assignments, source) = validate_or_place_assignments(state, request)?;
     check_assignment_json_size(
         &request.name,
         assignments.iter().map(|replicas| [&**replicas, &[], &[]]),
@@ -46,7 +46,7 @@ pub(super) fn create(state: CommandContext<'_>, request: &CreateTopic) -> Comman
         .enumerate()
         .map(|(number, replicas)| {
             let is_explicit = !request.assignments.is_empty();
-            new_partition(state, &request.name, number as i32, replicas, is_explicit)
+            new_partition(state, &request.name, number as i32, replicas, is_explicit, source)
         })
         .collect();
     if request.validate_only {
@@ -107,7 +107,13 @@ pub(super) fn create_partitions(
         )));
     }
     let first = state.image.partition(name, 0).ok_or_else(unknown)?;
-    let replication_factor = first.replicas.len();
+    let (replication_factor, source) = match (assignments, first.states.factor_source) {
+        (Some(_), _) => (first.replicas.len(), FactorSource::Unrecorded),
+        (None, source @ FactorSource::Cluster) => {
+            (placement::default_replication_factor(state.image), source)
+        }
+        (None, source) => (first.replicas.len(), source),
+    };
     let (current, total) = (current as usize, count as usize);
     check_estimated_assignment_size(name, total, replication_factor)?;
     let placed = match assignments {
@@ -127,7 +133,9 @@ pub(super) fn create_partitions(
             }
             assignments.to_vec()
         }
-        None => placement::place(state.image, topic.id, current, total, replication_factor)?,
+        None => {
+            placement::place(state.image, topic.id, current, total, (replication_factor, source))?
+        }
     };
     let existing = state.image.partitions_of(name).map(|it| it.assignment());
     let added = placed.iter().map(|replicas| [&**replicas, &[], &[]]);
@@ -136,7 +144,8 @@ pub(super) fn create_partitions(
         .into_iter()
         .enumerate()
         .map(|(offset, replicas)| {
-            new_partition(state, name, (current + offset) as i32, replicas, assignments.is_some())
+            let number = (current + offset) as i32;
+            new_partition(state, name, number, replicas, assignments.is_some(), source)
         })
         .map(Record::from)
         .collect();
@@ -147,7 +156,7 @@ pub(super) fn create_partitions(
 fn validate_or_place_assignments(
     state: CommandContext<'_>,
     request: &CreateTopic,
-) -> Result<Vec<Vec<BrokerId>>, ControlError> {
+) -> Result<(Vec<Vec<BrokerId>>, FactorSource), ControlError> {
     let invalid = |why: &str| Err(ControlError::InvalidRequest(why.into()));
     if !request.assignments.is_empty() {
         if request.replication_factor != -1 {
@@ -168,17 +177,22 @@ fn validate_or_place_assignments(
             placement::check_uncordoned(state.image, replicas)?;
             check_has_active_replica(state, number, replicas)?;
         }
-        return Ok(request.assignments.clone());
+        return Ok((request.assignments.clone(), FactorSource::Unrecorded));
     }
-    let replication_factor = match request.replication_factor {
+    let chosen = match request.replication_factor {
+        -1 if is_internal_topic(&request.name) => None,
         -1 => state.defaults.default_replication_factor,
-        requested => requested,
+        requested => Some(requested),
     };
-    if replication_factor < 1 {
-        return Err(ControlError::InvalidReplicationFactor(
-            "Replication factor must be larger than 0, or -1 to use the default value.".into(),
-        ));
-    }
+    let (replication_factor, source) = match chosen {
+        None => (placement::default_replication_factor(state.image), FactorSource::Cluster),
+        Some(chosen @ 1..) => (chosen as usize, FactorSource::User),
+        Some(_) => {
+            return Err(ControlError::InvalidReplicationFactor(
+                "Replication factor must be larger than 0, or -1 to use the default value.".into(),
+            ));
+        }
+    };
     let partitions = match request.partitions {
         -1 => state.defaults.num_partitions,
         requested => requested,
@@ -188,9 +202,11 @@ fn validate_or_place_assignments(
             "Number of partitions was set to an invalid non-positive value.".into(),
         ));
     }
-    let (partitions, replication_factor) = (partitions as usize, replication_factor as usize);
+    let partitions = partitions as usize;
     check_estimated_assignment_size(&request.name, partitions, replication_factor)?;
-    placement::place(state.image, request.id, 0, partitions, replication_factor)
+    let placed =
+        placement::place(state.image, request.id, 0, partitions, (replication_factor, source));
+    Ok((placed?, source))
 }
 
 fn new_partition(
@@ -199,11 +215,13 @@ fn new_partition(
     number: i32,
     replicas: Vec<BrokerId>,
     is_explicit: bool,
+    source: FactorSource,
 ) -> Partition {
     let active = |id: &BrokerId| state.image.is_active(*id);
     let isr: BrokerIds = replicas.iter().copied().filter(active).collect();
     let log = LogFacts { is_new: true, deleted_below: 0 };
-    let states = ReplicaStates { log, is_explicit, ..ReplicaStates::default() };
+    let factor_source = replica_states::stored_factor_source(state, source, replicas.len());
+    let states = ReplicaStates { log, is_explicit, factor_source, ..ReplicaStates::default() };
     Partition {
         id: TopicPartition { topic: topic.clone(), partition: number },
         leader: isr.first().copied(),

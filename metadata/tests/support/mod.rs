@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use metadata::{
     Broker, Cluster, Config, ConfigResource, Controller, ControllerEpoch, DeletionCause,
-    DeletionProof, Feature, FeatureLevels, Lineage, Listener, LogFacts, Mirror, MirrorSource,
-    MirrorState, ModeRecord, Partition, Position, ProducerIds, Record, RemovedReplica,
-    ReplicaStates, SharedReplicaStates, StopReason, StoreLocation, TermStart, Tier, TierState,
-    Topic, TopicPartition, Uuid, switch::InitialVoter,
+    DeletionProof, FactorSource, Feature, FeatureLevels, Lineage, Listener, LogFacts, Mirror,
+    MirrorSource, MirrorState, ModeRecord, Partition, Position, ProducerIds, Record,
+    RemovedReplica, ReplicaStates, SharedReplicaStates, StopReason, StoreLocation, TermStart, Tier,
+    TierState, Topic, TopicPartition, Uuid, switch::InitialVoter,
 };
 use proptest::collection::{btree_map, vec};
 use proptest::option;
@@ -200,21 +200,42 @@ fn states() -> impl Strategy<Value = SharedReplicaStates> {
     let removed = (id(), id()).prop_map(|it| RemovedReplica { broker: it.0, leader_epoch: it.1 });
     let log =
         (any::<bool>(), 0..2i64).prop_map(|it| LogFacts { is_new: it.0, deleted_below: it.1 });
-    let states =
-        (brokers(), brokers(), brokers(), vec(removed, 0..2), option::of(id()), log, any::<bool>())
-            .prop_map(
-                |(offline, read_only, last_known_elr, removed, unclean_epoch, log, is_explicit)| {
-                    ReplicaStates {
-                        offline,
-                        read_only,
-                        last_known_elr,
-                        removed,
-                        unclean_epoch,
-                        log,
-                        is_explicit,
-                    }
-                },
-            );
+    let source = proptest::sample::select(&[
+        FactorSource::Unrecorded,
+        FactorSource::Cluster,
+        FactorSource::User,
+    ]);
+    let states = (
+        brokers(),
+        brokers(),
+        brokers(),
+        vec(removed, 0..2),
+        option::of(id()),
+        log,
+        (any::<bool>(), source),
+    )
+        .prop_map(
+            |(
+                offline,
+                read_only,
+                last_known_elr,
+                removed,
+                unclean_epoch,
+                log,
+                (is_explicit, factor_source),
+            )| {
+                ReplicaStates {
+                    offline,
+                    read_only,
+                    last_known_elr,
+                    removed,
+                    unclean_epoch,
+                    log,
+                    is_explicit,
+                    factor_source,
+                }
+            },
+        );
     option::of(states).prop_map(|it| SharedReplicaStates::from(it.unwrap_or_default()))
 }
 

@@ -28,6 +28,7 @@ pub(crate) enum CommandTemplate {
     SetState { pick: usize, replica: usize, state: ReplicaState },
     Elect { pick: usize, unclean: bool },
     Reassign { pick: usize, first: BrokerId, len: i32, cancel: bool },
+    Grow { pick: usize, broker: BrokerId },
     MinIsr { topic: Option<usize>, value: i32 },
     Unclean { topic: usize, value: bool },
     Balance,
@@ -47,7 +48,7 @@ pub(crate) fn step() -> impl Strategy<Value = CommandTemplate> {
         8 => broker().prop_map(CommandTemplate::Unfence),
         1 => broker().prop_map(CommandTemplate::Shutdown),
         1 => broker().prop_map(CommandTemplate::Unregister),
-        3 => (topic(), 1..4, 1..4i16, prop::option::of(1..4), prop::bool::weighted(0.2)).prop_map(
+        3 => (topic(), 1..4, prop::sample::select(&[-1i16, -1, 1, 2, 3]), prop::option::of(1..4), prop::bool::weighted(0.2)).prop_map(
             |(topic, partitions, factor, min_isr, unclean)| CommandTemplate::Create {
                 topic, partitions, factor, min_isr, unclean
             }
@@ -65,6 +66,7 @@ pub(crate) fn step() -> impl Strategy<Value = CommandTemplate> {
         2 => (pick(), broker(), 1..4, prop::bool::weighted(0.3)).prop_map(
             |(pick, first, len, cancel)| CommandTemplate::Reassign { pick, first, len, cancel }
         ),
+        2 => (pick(), broker()).prop_map(|(pick, broker)| CommandTemplate::Grow { pick, broker }),
         1 => (prop::option::of(topic()), 1..4).prop_map(|(topic, value)| CommandTemplate::MinIsr {
             topic, value
         }),
@@ -185,6 +187,15 @@ impl CommandGenerator {
                 partition: pick_partition(image, pick)?.id.clone(),
                 election: if unclean { Election::Unclean } else { Election::Preferred },
             },
+            CommandTemplate::Grow { pick, broker } => {
+                let partition = pick_partition(image, pick)?;
+                let replicas = partition.target_replicas().chain([broker]).collect();
+                Command::PlanReassignment {
+                    partition: partition.id.clone(),
+                    replicas,
+                    releases: false,
+                }
+            }
             CommandTemplate::Reassign { pick, first, len, cancel } => Command::ReassignPartition {
                 partition: pick_partition(image, pick)?.id.clone(),
                 replicas: (!cancel).then(|| (0..len).map(|it| (first + it) % 5 + 1).collect()),

@@ -79,7 +79,7 @@ impl Controller {
         if matches!(step, Step::Elect(_)) && self.rule == Rule::LastRecordOfAnyReplica {
             image.apply(&self.with_every_running_replica_as_a_member(&image, &partition).into());
         }
-        let settings = ControllerSettings { min_insync_replicas: 2, ..Default::default() };
+        let settings = ControllerSettings { min_insync_replicas: Some(2), ..Default::default() };
         let mut is_changed = step == Step::LoseMetadata;
         if let Some(command) = self.command(&image, &partition, step) {
             let records = decide(&settings, &image, &command).unwrap_or_default();

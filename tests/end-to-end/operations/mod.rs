@@ -4,6 +4,7 @@ mod administration;
 pub(crate) mod backups;
 mod client_metrics;
 mod configuration;
+pub(crate) mod default_replication;
 mod health;
 mod machines;
 mod manual;

@@ -3,6 +3,7 @@
 //! `JANUS_RELEASED_BIN_DIR` holds the programs of that release; `make soak` builds them.
 
 mod below_floor;
+mod defaults;
 mod lower_level;
 
 use std::path::{Path, PathBuf};

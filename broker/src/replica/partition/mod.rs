@@ -29,7 +29,7 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use kafka::PartitionId;
-use metadata::{BrokerId, Tier, TopicPartition, Uuid};
+use metadata::{BrokerId, MinIsr, Tier, TopicPartition, Uuid};
 use partition_log::{
     AppendInfo, HighWatermarkSlot, Log, LogConfig, RemovalReason, RetentionResult, StorageError,
 };
@@ -38,7 +38,6 @@ use tokio::sync::Notify;
 use util::locks;
 
 pub use self::appending::AckCondition;
-pub(super) use self::flushing::PlannedFlush;
 pub use self::log_start::LeaderLogStart;
 pub use self::mirroring::{Copied, TieredBatch};
 pub use self::reading::{FetchResult, PartitionFetch, Reader};
@@ -85,7 +84,7 @@ pub struct ReplicaMetrics {
     pub offsets: Offsets,
     pub size_bytes: u64,
     pub segments: usize,
-    /// The topic's `min.insync.replicas`.
+    /// The size of the ISR that a write needs.
     pub min_isr: usize,
     /// How far this follower is behind the leader's high watermark. `None` unless it follows.
     pub follower_lag: Option<i64>,
@@ -137,7 +136,7 @@ impl Partition {
         topic_id: Uuid,
         log: Log,
         high_watermark: i64,
-        min_isr: usize,
+        min_isr: MinIsr,
         traffic: Arc<Traffic>,
         disks: Arc<Disks>,
     ) -> Self {
@@ -493,17 +492,18 @@ impl Partition {
         }
     }
 
-    pub fn min_isr(&self) -> usize {
-        self.lock_keeping_idle().replica.min_isr()
+    pub fn min_isr(&self) -> MinIsr {
+        self.lock_keeping_idle().replica.min_isr_setting()
     }
 
-    pub fn configure(self: &Arc<Self>, config: LogConfig, min_isr: usize) {
+    pub fn configure(self: &Arc<Self>, config: LogConfig, min_isr: MinIsr) {
         let mut state = self.lock_and_clear_idle();
         let Some(log) = &mut state.log else { return };
         self.set_duty(Duty::Compact, config.compact);
         log.update_config(config);
         let log_end_offset = log.log_end_offset();
-        state.force_flushes_if_at_risk(min_isr);
+        let required = state.replica.min_isr_with(min_isr);
+        state.force_flushes_if_at_risk(required);
         state.review_acknowledged(&self.disks, false);
         state.update_flush_limit();
         self.request_flush_if_due(&mut state);

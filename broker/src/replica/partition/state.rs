@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use metadata::MinIsr;
 use partition_log::{AppendError, AppendInfo, HighWatermarkSlot, Log, LogError};
 use replica_state::{FollowerHalt, FollowerLog, Replica, TruncationGuard, WaiterNotification};
 
@@ -36,6 +37,8 @@ pub(super) struct State {
     /// to replicate into an empty log. The follower cannot have missed a tombstone that it needs
     /// below this offset. Lowered if a later leader reports a lower value.
     pub(super) copied_past_purge: i64,
+    /// The compacted offset to report until the cleaner checkpoint has the new one.
+    pub(super) compacted_offset_max: i64,
     /// The log start offset of this follower's leader, or 0. This log may start earlier.
     pub(super) leader_log_start_offset: i64,
     pub(super) corruption: CorruptionState,
@@ -68,12 +71,13 @@ pub(super) fn perform_effect(
 }
 
 impl State {
-    pub(super) fn new(log: Log, high_watermark: i64, min_isr: usize) -> Self {
+    pub(super) fn new(log: Log, high_watermark: i64, min_isr: MinIsr) -> Self {
         let high_watermark = high_watermark.clamp(log.local_start_offset(), log.log_end_offset());
         Self {
             replica: Replica::new(high_watermark, min_isr),
             leader_log_start_offset: 0,
             copied_past_purge: 0,
+            compacted_offset_max: i64::MAX,
             corruption: CorruptionState::of(&log),
             file_checked_at: log.log_end_offset(),
             log: Some(log),
@@ -156,7 +160,7 @@ impl State {
     /// The offset up to which the log is durably compacted. `None` unless the topic is compacted.
     pub(super) fn compacted_offset(&self) -> Option<i64> {
         let log = self.log.as_ref().filter(|log| log.config().compact)?;
-        Some(log.cleaned_offset().unwrap_or(0))
+        Some(log.cleaned_offset().unwrap_or(0).min(self.compacted_offset_max))
     }
 
     /// Appends for a client or a coordinator, as the leader. `write` gets the log and the leader epoch.

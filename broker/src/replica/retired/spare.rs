@@ -5,7 +5,7 @@ use std::sync::Arc;
 use metadata::ClusterImage;
 use mutants::{Mutant, RecoveryPath};
 use partition_log::{RemovalReason, StorageError};
-use replica_state::{copies_required, spare_logs_to_delete};
+use replica_state::spare_logs_to_delete;
 
 use crate::blocking;
 use crate::logs::StrayEntry;
@@ -34,7 +34,7 @@ pub(super) fn is_dispensable(
     configs: &mut TopicConfigs<'_>,
 ) -> bool {
     let is_safe = |it: &metadata::Partition| {
-        it.isr.len() >= copies_required(configs.of(&it.id.topic).min_isr, it.replicas.len())
+        it.isr.len() >= configs.of(&it.id.topic).min_isr.of(it)
     };
     entry.is_expected
         && entry.is_spare

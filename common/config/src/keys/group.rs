@@ -69,8 +69,8 @@ table! {
     "offsets.topic.compression.codec": int = "0", broker, unused;
     /// Number of partitions in the offsets topic. Do not change it after the topic is created.
     "offsets.topic.num.partitions": int = "50", at_least(1), broker;
-    /// Replication factor of the offsets topic. The topic is not created until this many brokers
-    /// are available.
+    /// Replication factor of the offsets topic. If it is set, the topic is not created until this many
+    /// brokers are registered. Otherwise the topic gains replicas as brokers join.
     "offsets.topic.replication.factor": short = "3", at_least(1), broker;
     /// Segment size of the offsets topic.
     "offsets.topic.segment.bytes": int = "104857600", at_least(1), broker;

@@ -55,8 +55,9 @@ table! {
         at_least(1), broker, cluster_wide;
     /// Delay before the files of a deleted segment are removed from disk.
     "log.segment.delete.delay.ms": long = "60000", at_least(0), broker, cluster_wide;
-    /// Number of records appended to a partition before it is flushed to disk.
-    "log.flush.interval.messages": long = "9223372036854775807", at_least(1), broker, cluster_wide;
+    /// Number of records appended to a partition before it is flushed to disk. With 1, a record is
+    /// acknowledged only once it is on disk.
+    "log.flush.interval.messages": long = "1", at_least(1), broker, cluster_wide;
     /// Maximum time that a record remains unflushed before its partition is flushed to disk.
     "log.flush.interval.ms": long, broker, cluster_wide;
     /// Interval between checks for partitions that need to be flushed.

@@ -12,7 +12,8 @@ table! {
     "process.roles": list, one_of(&["broker", "controller"]), both;
     /// Rack or availability zone of this broker. Replicas are distributed across racks.
     "broker.rack": string, broker;
-    /// Directory that stores partition data. Used if log.dirs is not set.
+    /// Directory that stores partition data. Used if log.dirs is not set. A new broker needs one of the
+    /// two keys: the default applies only if that directory already has the broker's data.
     "log.dir": list = "/tmp/kafka-logs", broker;
     /// Comma-separated directories that store partition data.
     "log.dirs": list, broker;
@@ -58,13 +59,15 @@ table! {
     "unclean.leader.election.enable": boolean = "false", both, cluster_wide;
     /// Interval between checks for offline partitions that require an unclean leader election.
     "unclean.leader.election.interval.ms": long = "300000", at_least(1), controller, internal;
-    /// Default replication factor for new topics.
-    "default.replication.factor": int = "1", both;
+    /// Default replication factor for new topics. Unless it is set, a topic in a cluster of fewer than
+    /// three brokers gets a replica on each, and gains replicas as brokers join.
+    "default.replication.factor": int = "3", both;
     /// Default number of partitions for new topics.
     "num.partitions": int = "1", at_least(1), both;
     /// Minimum number of in-sync replicas, including the leader, required to accept a write with
-    /// acks=all.
-    "min.insync.replicas": int = "1", at_least(1), both, cluster_wide;
+    /// acks=all. The highest value in any server's file applies. Unless it is set, a partition with fewer
+    /// than three replicas needs one.
+    "min.insync.replicas": int = "2", at_least(1), both, cluster_wide;
     /// Names of the providers that resolve variables in other values from files or the environment.
     "config.providers": list = "", both;
     /// Metrics reporter classes. Janus exposes Prometheus metrics instead.

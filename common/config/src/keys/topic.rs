@@ -25,9 +25,9 @@ table! {
     "errors.deadletterqueue.group.enable": boolean = "false";
     /// Delay before the files of a deleted segment are removed from disk.
     "file.delete.delay.ms": long = "60000", at_least(0), synonyms(&["log.segment.delete.delay.ms"]);
-    /// Number of records appended to a partition before it is flushed to disk.
-    "flush.messages": long = "9223372036854775807",
-        at_least(1), synonyms(&["log.flush.interval.messages"]);
+    /// Number of records appended to a partition before it is flushed to disk. With 1, a record is
+    /// acknowledged only once it is on disk.
+    "flush.messages": long = "1", at_least(1), synonyms(&["log.flush.interval.messages"]);
     /// Maximum time that a record remains unflushed before its partition is flushed to disk.
     "flush.ms": long = "9223372036854775807",
         at_least(0), synonyms(&["log.flush.interval.ms", "log.flush.scheduler.interval.ms"]);
@@ -40,9 +40,9 @@ table! {
     "internal.segment.bytes": int, internal;
     /// The throttled replicas that a move with --throttle has added, and removes when it ends.
     "janus.added.throttled.replicas": list, internal;
-    /// Whether a record is flushed to disk before it is acknowledged, while a replica is out of sync
-    /// and the ISR has no more than min.insync.replicas members.
-    "janus.flush.at.min.isr": boolean = "false", synonyms(&["janus.log.flush.at.min.isr"]);
+    /// Whether a record is flushed to disk before it is acknowledged, despite a higher flush.messages,
+    /// while a replica is out of sync and the ISR has no more than min.insync.replicas members.
+    "janus.flush.at.min.isr": boolean = "true", synonyms(&["janus.log.flush.at.min.isr"]);
     /// The replication factor that a topic had before a restore without one of its brokers.
     "janus.former.replication.factor": int, at_least(1), internal;
     /// Replicas to throttle on the leader, as comma-separated partition:broker entries, or * for
@@ -80,8 +80,8 @@ table! {
     "min.compaction.lag.ms": long = "0",
         at_least(0), synonyms(&["log.cleaner.min.compaction.lag.ms"]);
     /// Minimum number of in-sync replicas, including the leader, required to accept a write with
-    /// acks=all.
-    "min.insync.replicas": int = "1", at_least(1), synonyms(&["min.insync.replicas"]);
+    /// acks=all. Unless it is set, a partition with fewer than three replicas needs one.
+    "min.insync.replicas": int = "2", at_least(1), synonyms(&["min.insync.replicas"]);
     /// Whether to preallocate disk space for new segments.
     "preallocate": boolean = "false", synonyms(&["log.preallocate"]), unused;
     /// Size of the newer records after which a segment may be uploaded, even if it is younger than

@@ -22,13 +22,14 @@ table! {
     "transaction.partition.verification.enable": boolean = "true", broker, cluster_wide, unused;
     /// Size of the read buffer used to load transaction state.
     "transaction.state.log.load.buffer.size": int = "5242880", at_least(1), broker, unused;
-    /// Minimum number of in-sync replicas for the transaction state topic.
+    /// Minimum number of in-sync replicas for the transaction state topic. Unless this key is set, it
+    /// applies only if the topic starts with three replicas.
     "transaction.state.log.min.isr": int = "2", at_least(1), broker;
     /// Number of partitions in the transaction state topic. Do not change it after the topic is
     /// created.
     "transaction.state.log.num.partitions": int = "50", at_least(1), broker;
     /// Replication factor of the transaction state topic. Unless this key is set, a lower
-    /// `offsets.topic.replication.factor` applies.
+    /// `offsets.topic.replication.factor` applies, or else the topic gains replicas as brokers join.
     "transaction.state.log.replication.factor": short = "3", at_least(1), broker;
     /// Segment size of the transaction state topic.
     "transaction.state.log.segment.bytes": int = "104857600", at_least(1), broker;

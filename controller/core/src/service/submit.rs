@@ -7,7 +7,7 @@ use tonic::Status;
 use grpc::auth::Peer;
 use grpc::{SubmitReply, SubmitRequest};
 use metadata::codec::{self, DecodeError};
-use metadata::control::Server;
+use metadata::control::{DeclareSettings, Server};
 use metadata::features::{JANUS_VERSION, LATEST, Level};
 use metadata::{ClusterImage, Command, CommandResult, ControlError, Record};
 
@@ -67,6 +67,16 @@ impl ControllerService {
         self.healing.warn_of_harmful_assignment(&published.image, &commands);
         let build = features::from_wire(request.build);
         let registering: Vec<_> = commands.iter().filter_map(Server::registered_by).collect();
+        let submitted = commands.len();
+        if let Some(grpc::DeclaredSettings { min_insync_replicas }) = request.declared {
+            commands.extend(registering.iter().map(|&(server, incarnation)| {
+                Command::DeclareSettings(DeclareSettings {
+                    server,
+                    incarnation,
+                    min_insync_replicas,
+                })
+            }));
+        }
         let requester = match request.client.is_empty() {
             true => request.principal,
             false => format!("{} ({})", request.principal, request.client),
@@ -87,6 +97,7 @@ impl ControllerService {
                 ));
             }
         };
+        outcomes.truncate(submitted);
         // Before a migration every registration is rejected, through no fault of the broker.
         if let Some((broker, outcome)) = registration.zip(outcomes.first())
             && !published.image.needs_migration()

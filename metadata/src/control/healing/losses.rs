@@ -10,6 +10,7 @@ use std::time::Duration;
 use mutants::Mutant;
 
 use super::Observation;
+use crate::control::placement::can_grow;
 use crate::{BrokerId, ClusterImage, Partition, ReplicaState, TopicPartition};
 
 #[derive(Debug)]
@@ -46,12 +47,18 @@ pub(super) struct LossTracker {
     /// Since when each replica has been offline or read-only.
     unwritable_since: BTreeMap<(TopicPartition, BrokerId), Duration>,
     moving: usize,
+    growable: usize,
 }
 
 impl LossTracker {
     /// The number of reassignments that can make progress, as of the last update.
     pub(super) fn partitions_moving(&self) -> usize {
         self.moving
+    }
+
+    /// The number of partitions that can gain a replica, as of the last update.
+    pub(super) fn partitions_growable(&self) -> usize {
+        self.growable
     }
 
     /// Returns the unusable replicas, or none if healing is off.
@@ -98,8 +105,9 @@ impl LossTracker {
             return;
         }
         let before = std::mem::take(&mut self.unwritable_since);
-        (self.image, self.moving) = (image.clone(), 0);
+        (self.image, self.moving, self.growable) = (image.clone(), 0, 0);
         for partition in image.partitions.values() {
+            self.growable += usize::from(can_grow(image, partition));
             self.moving += usize::from(
                 partition.is_reassigning()
                     && partition.leader.is_some()

@@ -1,5 +1,5 @@
 //! The reassignments that the controller starts by itself: healing, which replaces lost replicas,
-//! and continuous balancing.
+//! continuous balancing, and the growth of partitions that follow the cluster, which is always on.
 //!
 //! ```text
 //!  image --> losses --> any work? --> survey --> moves --> planner --> commands
@@ -68,6 +68,8 @@ pub struct Step {
     pub status: Status,
     /// Whether the next plan needs a survey of the brokers' disks.
     pub wants_usage: bool,
+    /// Whether a partition that follows the cluster has found no place for another replica.
+    pub is_growth_blocked: bool,
 }
 
 /// What a round was planned from. A change is a reason to plan again at once.
@@ -87,6 +89,8 @@ pub struct Healer {
     idle_round: Option<Round>,
     /// Whether the brokers have told this controller for how long others have been fenced.
     has_surveyed: bool,
+    /// Whether the last round could add no replica, although a partition needed one.
+    is_growth_blocked: bool,
     /// The replicas that the last round could not replace.
     blocked: BTreeMap<(TopicPartition, BrokerId), Obstacle>,
     /// The targets of the moves that healing has planned, and that may be in progress.
@@ -104,7 +108,8 @@ impl Healer {
         if !cancellations.is_empty() {
             (step.plan, self.idle_round) = (cancellations, None);
         }
-        step
+        self.is_growth_blocked &= self.losses.partitions_growable() > 0;
+        Step { is_growth_blocked: self.is_growth_blocked, ..step }
     }
 
     /// Cancels the planned moves whose target would delete data, because settings have changed.
@@ -116,7 +121,7 @@ impl Healer {
         // A partition keeps its explicit assignment when it is healed.
         let is_planned = |it: &Partition| {
             let target = self.healing_targets.get(&it.id);
-            !it.states.is_explicit
+            !it.states.is_explicit && (seen.options.moves_replicas() || it.follows_cluster())
                 || target.is_some_and(|target| it.target_replicas().eq(target.iter().copied()))
         };
         moves::cancel_harmful(image, &seen.settings.rules(image), is_planned)
@@ -131,7 +136,8 @@ impl Healer {
         let balances =
             options.is_balancing_enabled && !lost.iter().any(LostReplica::is_being_replaced);
         let moving = self.losses.partitions_moving();
-        let round = Round { image: image.clone(), due: due.len(), moving, at: *now };
+        let growable = self.losses.partitions_growable();
+        let round = Round { image: image.clone(), due: due.len() + growable, moving, at: *now };
         let mut step = Step::default();
         match &seen.usage {
             Some(usage) => {
@@ -141,14 +147,18 @@ impl Healer {
                     |id: &_| image.partitions.get(id).is_some_and(|it| it.is_reassigning());
                 self.healing_targets.retain(|id, _| is_moving(id));
                 self.healing_targets.extend(step.plan.targets());
-                // Balancing can wait until every broker has said what it deletes. Healing cannot.
+                // The others can wait until every broker has said what it deletes. Healing cannot.
+                if growable > 0 && step.plan.is_empty() && settings.are_complete(image) {
+                    step.plan = moves::grow(image, usage, &rules, moving);
+                    self.is_growth_blocked = step.plan.is_empty() && moving == 0;
+                }
                 if balances && step.plan.is_empty() && settings.are_complete(image) {
                     let moves_max = options.balancing_moves_max.saturating_sub(moving);
                     step.plan = moves::balance(image, usage, &rules, moves_max);
                 }
                 self.idle_round = step.plan.is_empty().then_some(round);
             }
-            None if !due.is_empty() => step.wants_usage = self.is_due(&round, HEALING_INTERVAL),
+            None if round.due > 0 => step.wants_usage = self.is_due(&round, HEALING_INTERVAL),
             None => {
                 step.wants_usage = !self.has_surveyed && !lost.is_empty()
                     || balances

@@ -10,9 +10,10 @@ use super::expiry::alter_configs;
 use super::losses::LostReplica;
 use super::survey::brokers_without_report;
 use super::{Obstacle, UsageReports};
-use crate::control::placement::brokers_for_placement;
+use crate::control::placement::{brokers_for_placement, can_grow};
 use crate::{
-    BrokerId, ClusterImage, Command, ConfigResource, Partition, ReplicaState, TopicPartition,
+    BrokerId, ClusterImage, Command, ConfigResource, FULL_REPLICATION_FACTOR, Partition,
+    ReplicaState, TopicPartition,
 };
 
 /// The maximum number of partitions that are being healed at once.
@@ -208,6 +209,21 @@ pub(super) fn heal(
     let moves = plan.moves.into_iter().filter_map(|it| cluster.planned_move(it));
     let moves = cancelled.chain(moves).collect();
     (MovePlan { moves, requester: "healing", image: image.clone() }, blocked)
+}
+
+/// Plans to add replicas to the partitions that follow the cluster, beside `moving` other moves.
+pub(super) fn grow(
+    image: &ClusterImage,
+    usage: &UsageReports,
+    rules: &DeletionRules,
+    moving: usize,
+) -> MovePlan {
+    let cluster = Cluster::of(image, usage, rules);
+    let growing = cluster.positions(|at, it| can_grow(image, it) && cluster.has_size(at));
+    let starts_max = HEALING_MOVES_MAX.saturating_sub(moving);
+    let moves = planner::grow(&cluster.layout, &growing, FULL_REPLICATION_FACTOR, starts_max);
+    let moves = moves.into_iter().filter_map(|it| cluster.planned_move(it)).collect();
+    MovePlan { moves, requester: "default replication", image: image.clone() }
 }
 
 /// Plans at most `moves_max` moves of partitions that are in sync, and have no explicit assignment

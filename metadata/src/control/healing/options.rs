@@ -58,6 +58,7 @@ impl Options {
         }
     }
 
+    /// Whether healing or balancing is on.
     pub fn moves_replicas(self) -> bool {
         self.is_enabled || self.is_balancing_enabled
     }

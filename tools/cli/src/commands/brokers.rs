@@ -33,8 +33,11 @@ pub(crate) struct List {}
 
 /// Add a broker to the local cluster, using the configuration of the existing brokers
 #[derive(Debug, Args)]
-#[command(after_help = "The new broker has no replicas until you run `janus topics move \
-                  --balance`.\n\nExample:\n  janus brokers add")]
+#[command(
+    after_help = "Topics with the default replication gain a replica on it, up to three. To give it \
+    more, run `janus topics move \
+                  --balance`.\n\nExample:\n  janus brokers add"
+)]
 pub(crate) struct Add {}
 
 /// Keep new replicas away from a broker; its current ones stay

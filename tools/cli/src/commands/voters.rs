@@ -453,6 +453,7 @@ pub(super) async fn submit(
 ) -> Result<Vec<Record>> {
     let mut request = tonic::Request::new(SubmitRequest {
         forwarded: None,
+        declared: None,
         build: Some(grpc::Build {
             id: String::new(),
             max_level: metadata::features::LATEST.into(),

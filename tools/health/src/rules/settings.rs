@@ -31,7 +31,11 @@ impl Rules<'_> {
         let is_dynamic = |key: &str| seen.configured.values().any(|it| it.dynamic.contains(key));
         for (_, reply) in self.status.controllers.iter().filter_map(|it| seen.reply_of(it.id)) {
             let values = compared::normalized_values(|key| {
-                reply.settings.iter().find(|it| it.key == key).map(|it| it.value.as_str())
+                // Only brokers report how these defaults follow the cluster's size.
+                let follows_cluster = compared::REPLICATION_FACTORS.contains(&key)
+                    || compared::MIN_ISRS.contains(&key);
+                let found = reply.settings.iter().find(|it| it.key == key);
+                found.filter(|it| !(it.is_default && follows_cluster)).map(|it| it.value.as_str())
             });
             for (key, value) in values.into_iter().filter(|it| !is_dynamic(it.0)) {
                 record(ServerId::controller(reply.answered_by), key, value);

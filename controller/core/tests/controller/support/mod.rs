@@ -456,6 +456,7 @@ pub async fn submit(
         principal: "User:test".into(),
         client: String::new(),
         forwarded: None,
+        declared: None,
         build: Some(grpc::Build { id: "test".into(), max_level: LATEST.into() }),
     };
     Ok(client.submit(request).await?.into_inner())

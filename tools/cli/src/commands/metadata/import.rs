@@ -7,7 +7,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use metadata::control::{AlterClientQuota, AlterConfigs, ConfigOperation, CreateTopic};
+use metadata::control::{
+    AlterClientQuota, AlterConfigs, ConfigOperation, CreateTopic, without_derived_configs,
+};
 use metadata::{ClusterImage, Command, ConfigResource, UserCredential};
 use security::{AclFilter, Permission, ScramMechanism};
 use serde_json::json;
@@ -115,7 +117,11 @@ impl MetadataImportCommand {
 /// they are set when each topic is created.
 fn config_commands(export: &ClusterImage) -> Vec<(String, Command)> {
     let others = export.configs.iter().filter(|(it, _)| !matches!(it, ConfigResource::Topic(_)));
-    let alter = others.map(|(resource, values)| {
+    let alter = others.filter_map(|(resource, values)| {
+        let values = match resource {
+            ConfigResource::BrokerDefault => without_derived_configs((**values).clone()),
+            _ => (**values).clone(),
+        };
         let set =
             |(key, value): (&String, &String)| (key.clone(), ConfigOperation::Set(value.clone()));
         let command = Command::AlterConfigs(AlterConfigs {
@@ -124,7 +130,7 @@ fn config_commands(export: &ClusterImage) -> Vec<(String, Command)> {
             operations: values.iter().map(set).collect(),
             validate_only: false,
         });
-        (format!("configure {resource:?}"), command)
+        (!values.is_empty()).then(|| (format!("configure {resource:?}"), command))
     });
     alter.collect()
 }

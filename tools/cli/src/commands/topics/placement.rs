@@ -7,6 +7,7 @@ use admin_client::placement::Placement;
 use admin_client::{Client, ElectionResults, Origin, ReplicaLayout, placement};
 use anyhow::{Result, bail};
 use clap::Args;
+use metadata::FULL_REPLICATION_FACTOR;
 use serde::Serialize;
 use serde_json::json;
 use util::UsageError;
@@ -203,8 +204,10 @@ impl Move {
         if !self.dry_run {
             let progress = output.start_spinner("reassigning");
             client.wait_policy = common.wait_policy(&progress);
-            if origin == Origin::User && client.is_janus() {
-                // The partitions that are already on these brokers become explicit too.
+            let is_chosen = origin == Origin::User
+                || topics.is_some() && factor.is_some_and(|it| it < FULL_REPLICATION_FACTOR);
+            if is_chosen && client.is_janus() {
+                // The controller must record the choice for the partitions that already match it too.
                 let moving: BTreeSet<_> = moves.iter().map(Placement::name).collect();
                 let mut staying = layout.partitions.clone();
                 staying.retain(|it| !moving.contains(&it.name()));
@@ -218,7 +221,7 @@ impl Move {
             // Elect preferred leaders, because the reassignment may have changed the replica order.
             client.elect_preferred_leaders(topics.as_deref()).await?;
             if let Some(change) = change {
-                change.finish(&mut client).await?;
+                change.finish(&output, &mut client).await?;
             }
             progress.finish_and_clear();
         }
