@@ -250,6 +250,28 @@ impl LogDirectory {
         contents.write_stale_files(&self.path)
     }
 
+    /// Durably stores how far these logs are compacted. As in [`Self::update_checkpoints`], `cleaned`
+    /// is read under the lock.
+    pub fn record_cleaned(
+        &self,
+        cleaned: impl Iterator<Item = (PartitionName, i64)>,
+    ) -> Result<(), StorageError> {
+        let (mut contents, mut is_empty) = (self.lock(), true);
+        for (name, offset) in cleaned {
+            let before = contents.checkpointed.get(&name).copied();
+            let now =
+                CheckpointOffsets { cleaned_offset: Some(offset), ..before.unwrap_or_default() };
+            contents.checkpointed.insert(name, now);
+            contents.mark_stale_files(before.as_ref(), Some(&now));
+            is_empty = false;
+        }
+        if is_empty {
+            return Ok(());
+        }
+        contents.write_stale_files(&self.path)?;
+        checkpoint::sync(&self.path)
+    }
+
     /// Writes placeholder checkpoint entries for replicas whose logs are missing, so that the next
     /// start does not treat them as new and empty.
     pub(super) fn record_lost(

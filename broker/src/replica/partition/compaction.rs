@@ -38,9 +38,17 @@ impl Partition {
         Ok(partition_log::sync_directory(&replaced.ok_or(CleanError::Superseded)??)?)
     }
 
+    /// Records how far the log is compacted. Other replicas learn of it only after
+    /// [`Self::on_cleaning_checkpointed`]. They then remove tombstones, and a log that has lost the
+    /// offset can no longer be repaired from them, so it must be in two files by then.
     pub fn finish_cleaning(&self, cleaning: &CleanerRun<'_>) -> Result<(), CleanError> {
-        let finished = self.with_log(|log, _| log.finish_cleaning(cleaning));
-        finished.ok_or(CleanError::Superseded)?.map(drop)
+        let mut state = self.lock_and_clear_idle();
+        state.compacted_offset_max = state.compacted_offset().unwrap_or(0);
+        state.log.as_mut().ok_or(CleanError::Superseded)?.finish_cleaning(cleaning).map(drop)
+    }
+
+    pub fn on_cleaning_checkpointed(&self) {
+        self.lock_and_clear_idle().compacted_offset_max = i64::MAX;
     }
 
     /// The offset up to which all other replicas are known to have compacted their logs. Tombstones
