@@ -16,7 +16,7 @@ export JANUS_APPLICATIONS ?= $(HOME)/.cache/janus/applications
 FLINK_BUILD ?= $(HOME)/.cache/janus/flink
 STREAMS_LIBS ?= $(HOME)/.cache/janus/streams/libs
 CLIENT_PACKAGES = kcat default-jre-headless maven openssl python3-venv zookeeper iproute2 procps
-TEST_PACKAGES = chromium chromium-driver chromium-headless-shell systemd \
+TEST_PACKAGES = chromium chromium-driver chromium-headless-shell e2fsprogs systemd \
     krb5-admin-server krb5-kdc krb5-user libsasl2-modules-gssapi-mit
 
 tools-python:

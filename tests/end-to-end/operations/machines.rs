@@ -4,6 +4,7 @@
 
 mod backups;
 mod changes;
+mod defaults;
 mod image_backups;
 mod incidents;
 mod scheduled_backups;

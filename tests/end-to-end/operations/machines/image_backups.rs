@@ -5,18 +5,18 @@ use std::fs;
 
 use tests::{Machines, Program, binaries, eventually, with_bare_machines};
 
-const AS_USER: &str = "setpriv --reuid 999 --regid 999 --clear-groups";
+pub(super) const AS_USER: &str = "setpriv --reuid 999 --regid 999 --clear-groups";
 const BACKUP: &str = "/mnt/shared/janus";
 
 /// Adds what `deploy/docker/Dockerfile` adds to Debian.
-fn install_image(machines: &Machines, number: usize) {
+pub(super) fn install_image(machines: &Machines, number: usize) {
     let properties = tests::manual::read("deploy/docker/server.properties");
     machines.write_file(number, "/etc/janus/server.properties", &properties);
     let program = machines.root(number).join("usr/local/bin/janus-server");
     // The host may have a symlink at this path.
     fs::remove_file(&program).ok();
     fs::copy(binaries().join("janus-server"), program).unwrap();
-    let directories = "rm -rf /var/lib/janus /tmp/janus-cluster-secret\n\
+    let directories = "rm -rf /var/lib/janus/* /tmp/janus-cluster-secret\n\
                        install -d -o 999 -g 0 -m 775 /var/lib/janus /mnt/shared";
     machines.shell(number, directories).run_successfully();
     let variables = "PATH=/usr/local/bin KAFKA_JANUS_BACKUP_MAX_AGE_MS=3600000";
