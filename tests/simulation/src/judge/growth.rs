@@ -24,5 +24,8 @@ pub fn find_ungrown_partition(
     let is_grown = |it: &Partition| it.isr.len() >= factor && !it.is_reassigning();
     let partition =
         image.partitions.values().find(|it| !is_grown(it) && must_grow(&it.id.topic))?;
-    Some(format!("{} has {:?} in sync instead of {factor} replicas", partition.id, partition.isr))
+    let Partition { id, isr, adding_replicas, .. } = &**partition;
+    Some(format!(
+        "{id} has not grown to {factor} replicas: ISR {isr:?}, adding {adding_replicas:?}"
+    ))
 }
