@@ -228,7 +228,9 @@ fn a_sweep_applies_each_value_and_the_page_shows_the_real_topic() {
     assert_eq!((ran.status, &ran.report["verdict"]), (Some(0), &json!("pass")), "{:#}", ran.report);
     for replicas in [1, 2] {
         let page = ran.read_file(&format!("{replicas}-{replicas}/report.html"));
-        let topic = format!("replication factor {replicas}, <code>min.insync.replicas=1</code>");
+        let topic = format!(
+            "replication factor {replicas}, <code>flush.messages=1</code>, <code>min.insync.replicas=1</code>"
+        );
         for expected in ["2 brokers, 1 controller,", &topic, "<code>acks=1</code>"] {
             assert!(page.contains(expected), "{expected}");
         }

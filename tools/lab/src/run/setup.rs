@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::system::SystemUnderTest;
 
 /// The topic settings that determine the durability of an acknowledged record.
-pub const DURABILITY_KEYS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
+pub const DURABILITY_KEYS: [&str; 3] =
+    ["flush.messages", "min.insync.replicas", "unclean.leader.election.enable"];
 
 /// The cluster's size and topic configuration before the first fault. `None` means unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

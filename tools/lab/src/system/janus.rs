@@ -63,9 +63,11 @@ impl JanusCluster {
         let election = equal.map(|it| (ELECTION, it.max(ENSEMBLE_SESSION_MIN_MS)));
         let timeouts = timeouts.into_iter().chain(session).chain(election).chain([REBALANCE_DELAY]);
         let timeouts = timeouts.map(|(key, value)| (key.to_owned(), value.to_string()));
+        // Healing would move replicas during a long fault, which no other system does.
+        let healing = ("janus.healing.enable".to_owned(), "false".to_owned());
         // Collect into a map, so that the last value of each key wins.
         let set: BTreeMap<String, String> =
-            timeouts.chain(experiment.cluster.set.pairs()).collect();
+            timeouts.chain([healing]).chain(experiment.cluster.set.pairs()).collect();
         let controllers = experiment.cluster.controllers as i32;
         let options = UpOptions {
             has_built_in_defaults: false,
