@@ -92,26 +92,56 @@ fn nothing_is_lost(way: Way, size: usize, lost_disks: &[usize]) {
     });
 }
 
-macro_rules! cases {
-    ($($(#[$ignore:meta])? $name:ident: $way:ident, $size:literal, $lost_disks:expr;)*) => {$(
-        #[test]
-        $(#[$ignore])?
-        fn $name() {
-            nothing_is_lost(Way::$way, $size, &$lost_disks);
-        }
-    )*};
+#[test]
+fn one_broker_from_files_loses_nothing() {
+    nothing_is_lost(Way::Files, 1, &[]);
 }
 
-cases! {
-    one_broker_from_files_loses_nothing: Files, 1, [];
-    three_brokers_from_files_lose_nothing: Files, 3, [1];
-    #[ignore = "make soak"] soak_three_brokers_from_files_lose_nothing: Files, 3, [1, 2, 3];
-    #[ignore = "make soak"] soak_one_local_broker_loses_nothing: Up, 1, [];
-    #[ignore = "make soak"] soak_three_local_brokers_lose_nothing: Up, 3, [1, 2, 3];
-    #[ignore = "make soak"] soak_one_deployed_broker_loses_nothing: Deploy, 1, [];
-    #[ignore = "make soak"] soak_three_deployed_brokers_lose_nothing: Deploy, 3, [1, 2, 3];
-    #[ignore = "make soak"] soak_one_container_loses_nothing: Image, 1, [];
-    #[ignore = "make soak"] soak_three_containers_lose_nothing: Image, 3, [1, 2, 3];
+#[test]
+fn three_brokers_from_files_lose_nothing() {
+    nothing_is_lost(Way::Files, 3, &[1]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_three_brokers_from_files_lose_nothing() {
+    nothing_is_lost(Way::Files, 3, &[1, 2, 3]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_one_local_broker_loses_nothing() {
+    nothing_is_lost(Way::Up, 1, &[]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_three_local_brokers_lose_nothing() {
+    nothing_is_lost(Way::Up, 3, &[1, 2, 3]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_one_deployed_broker_loses_nothing() {
+    nothing_is_lost(Way::Deploy, 1, &[]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_three_deployed_brokers_lose_nothing() {
+    nothing_is_lost(Way::Deploy, 3, &[1, 2, 3]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_one_container_loses_nothing() {
+    nothing_is_lost(Way::Image, 1, &[]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_three_containers_lose_nothing() {
+    nothing_is_lost(Way::Image, 3, &[1, 2, 3]);
 }
 
 #[test]

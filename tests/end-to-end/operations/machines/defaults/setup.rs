@@ -123,7 +123,8 @@ impl<'a> Setup<'a> {
         let mut variables = format!("KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://{}:9092", host(number));
         if self.disks.len() > 1 {
             let voters = self.list(|it| format!("{it}@{}:9093", host(it)));
-            variables += &format!(" KAFKA_NODE_ID={number} KAFKA_CONTROLLER_QUORUM_VOTERS={voters}");
+            variables +=
+                &format!(" KAFKA_NODE_ID={number} KAFKA_CONTROLLER_QUORUM_VOTERS={voters}");
         }
         let command = format!("{AS_USER} env PATH=/usr/local/bin {variables} janus-server");
         self.machines.write_unit(number, "janus-server", &command);
@@ -154,7 +155,8 @@ impl<'a> Setup<'a> {
         eventually("all replicas are in sync", || {
             let status = self.janus("status -o json").run().stdout;
             let status: Value = serde_json::from_str(&status).ok()?;
-            let running = status["brokers"].as_array()?.iter().filter(|it| it["state"] == "running");
+            let running =
+                status["brokers"].as_array()?.iter().filter(|it| it["state"] == "running");
             let is_whole = status["under_replicated"] == 0 && status["offline"] == 0;
             (running.count() == self.disks.len() && is_whole).then_some(())
         });
