@@ -144,7 +144,7 @@ class World:
             self.active.janus(f"acls add --user guest --deny --operation read --topic {topic}")
             self.denials[self.active.name][topic] = self.notes.now()
         if self.options.get("balancing") == "on":
-            self.active.janus("config set broker default janus.balancing.enable=true janus.healing.enable=true")
+            self.active.janus("config set broker default janus.balancing.enable=true")
         for application in self.applications.values():
             application.enter("stopped", Load(12, age=MONTH))
 

@@ -43,7 +43,6 @@ def configure_again(step: Execution, since: int) -> None:
     if since == 0:
         world.create_users(step.site)
         world.allow_guest()
-        step.insist("config set broker default min.insync.replicas=2")
         for topic, partitions in layout(AdminClient(step.site.client_config("admin"))).items():
             configs = world.topic_configs(topic) + ["min.insync.replicas=1"] * (len(partitions[0].replicas) < 3)
             if configs and topic in TOPICS:

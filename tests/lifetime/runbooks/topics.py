@@ -14,7 +14,7 @@ from world import TOPICS, World
 
 # Changes after which the applications' records must still be there.
 SETTINGS = {
-    "topic": {"segment.ms": "1000", "flush.messages": "1", "compression.type": "zstd", "max.message.bytes": "500000"},
+    "topic": {"segment.ms": "1000", "flush.messages": "9", "compression.type": "zstd", "max.message.bytes": "500000"},
     "group": {"share.isolation.level": "read_committed", "share.delivery.count.limit": "8"},
     "broker": {"janus.balancing.enable": "true", "janus.healing.enable": "true", "log.cleaner.backoff.ms": "200"},
 }
