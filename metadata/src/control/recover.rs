@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::election::{ElectionRules, edit_partition_and_elect};
 use super::state::CommandContext;
 use super::{CommandResult, replica_states, topic};
 use crate::log_election::{self, ElectionDecision};
@@ -24,7 +25,11 @@ pub(super) fn decide(state: CommandContext<'_>, step: &RecoveryCommand) -> Comma
                 if after.recovering && after.leader.is_some() {
                     replica_states::record_unclean_election(&mut after);
                 }
-                Some(Record::from(after))
+                // The new ISR may complete a reassignment, and no leader will propose it again.
+                let is_led = after.leader.is_some() && !after.recovering;
+                let completed = (is_led && after.is_reassigning())
+                    .then(|| edit_partition_and_elect(&after, ElectionRules::new(state), |_| {}));
+                Some(Record::from(completed.flatten().unwrap_or(after)))
             });
             Ok(extend_retention(state, reports).chain(changed).collect())
         }
