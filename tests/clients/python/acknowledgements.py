@@ -1,7 +1,7 @@
 """BOOTSTRAP TOPIC PARTITIONS write|read, for end-to-end/operations/machines/defaults.rs.
 
-`write` produces and commits offsets until it is killed, and prints what the cluster acknowledges. `read` prints what the
-cluster has. The lines of both are `record PARTITION OFFSET VALUE` and `offset PARTITION OFFSET`.
+`write` produces and commits offsets until it is killed, and prints what the cluster acknowledges. `read` prints
+what the cluster has. The lines of both are `record PARTITION OFFSET VALUE` and `offset PARTITION OFFSET`.
 """
 
 import sys
