@@ -13,9 +13,8 @@ use records::BatchBuilder;
 
 use super::wire::{RequestError, SERVER_TIMEOUT_MS, check_error_code};
 use super::{Client, had_no_side_effects, is_partitioned};
-use crate::faults::min_isr;
 use crate::history::{Partition, ProducerKind};
-use crate::judge::{ClientRecord, find_unsynced, now};
+use crate::judge::{ClientRecord, find_unsynced, min_isr, now};
 use crate::kernel::{MILLISECOND, SECOND, Time};
 use crate::system_calls::try_with_kernel;
 

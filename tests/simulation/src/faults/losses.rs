@@ -7,10 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use metadata::{ClusterImage, ConfigResource, Partition, Uuid};
+use metadata::{ClusterImage, Partition, Uuid};
 
 use crate::history::{ClientOperation, FLUSH_AT_MIN_ISR, FaultKind, History};
-use crate::judge::{LogId, now};
+use crate::judge::{LogId, min_isr, now};
 use crate::kernel::{SECOND, Time};
 
 /// How long after the first failure the other replicas must have flushed.
@@ -102,15 +102,6 @@ impl LossTracker {
         });
         exposed
     }
-}
-
-/// The `min.insync.replicas` that the manual promises for a partition throughout the history.
-pub fn min_isr(history: &History, image: &ClusterImage, partition: &Partition) -> usize {
-    let configs = image.configs.get(&ConfigResource::Topic(partition.id.topic.clone()));
-    let own = configs.and_then(|it| it.get("min.insync.replicas")?.parse().ok());
-    let settled = partition.replicas.len() - partition.adding_replicas.len();
-    let is_one = history.has_defaults && (settled < 3 || history.has_previous_level);
-    own.unwrap_or(if is_one { 1 } else { 2 })
 }
 
 /// A partition that is created while brokers are down starts with a smaller ISR, so that fewer than

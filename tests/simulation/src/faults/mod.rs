@@ -31,7 +31,6 @@ use self::kinds::{
     may_destroy_data, process_of, scenario_keyword,
 };
 use self::losses::LossKind;
-pub use self::losses::min_isr;
 use self::operator::ManualRecoveryState;
 use self::storage::{StorageFaults, TRIGGER_WINDOW};
 use crate::cluster::{Backup, Cluster, ClusterLayout, IsrRemoval, id_of, listener_ports_for};

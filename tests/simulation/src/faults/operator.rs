@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 use metadata::{ClusterImage, Position};
 
-use super::losses::{LossKind, min_isr};
+use super::losses::LossKind;
 use super::{FaultInjector, node_of, process_of};
 use crate::client::Runbook;
 use crate::cluster::{Backup, Cluster, Mode, id_of};
 use crate::history::{AffectedDisks, DiskContents, FaultKind, History, Machine, OperatorFault};
-use crate::judge::{CheckerEvidence, now};
+use crate::judge::{CheckerEvidence, min_isr, now};
 use crate::kernel::{MILLISECOND, NodeId, SECOND, Time};
 use crate::system_calls::try_with_kernel;
 

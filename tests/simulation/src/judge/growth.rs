@@ -1,9 +1,19 @@
-//! Checks that topics with the default replication factor gain replicas as brokers join.
+//! Checks that topics with the default replication factor gain replicas as brokers join, and says
+//! which minimum ISR follows from them.
 
-use metadata::{ClusterImage, Partition};
+use metadata::{ClusterImage, ConfigResource, Partition};
 
 use super::CheckerEvidence;
 use crate::history::{ClientOperation, History};
+
+/// The `min.insync.replicas` that the manual promises for a partition throughout the history.
+pub fn min_isr(history: &History, image: &ClusterImage, partition: &Partition) -> usize {
+    let configs = image.configs.get(&ConfigResource::Topic(partition.id.topic.clone()));
+    let own = configs.and_then(|it| it.get("min.insync.replicas")?.parse().ok());
+    let settled = partition.replicas.len() - partition.adding_replicas.len();
+    let is_one = history.has_defaults && (settled < 3 || history.has_previous_level);
+    own.unwrap_or(if is_one { 1 } else { 2 })
+}
 
 /// Describes a partition that has yet to get an in-sync replica on a late broker.
 pub fn find_ungrown_partition(

@@ -36,7 +36,7 @@ pub use evidence::{
     CheckerEvidence, ClientRecord, Event, LAST_READER, OPERATOR, WAIT_TIMEOUT, now,
 };
 pub use flushing::find_unsynced;
-pub use growth::find_ungrown_partition;
+pub use growth::{find_ungrown_partition, min_isr};
 pub use healing::HealingChecker;
 pub use last_copy::{check_committed_records_on_disk, exempt_destroyed_records};
 pub use mirror::{LogView, check_mirror, decode_entries, is_compacted};
