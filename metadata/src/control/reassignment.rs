@@ -83,7 +83,7 @@ fn begin(
     if let Some(is_explicit) = is_explicit {
         after.states = after.states.with_explicit_assignment(is_explicit);
     }
-    let source = factor_source(partition, target, is_explicit);
+    let source = factor_source(state, partition, target, is_explicit);
     after.states = after.states.with_factor_source(source);
     topic::check_size_after_reassignment(state, partition, &after)?;
     Ok(edit_partition_and_elect(partition, ElectionRules::new(state), |it| *it = after))
@@ -91,16 +91,19 @@ fn begin(
 
 /// Who has decided the replication factor once `partition` is reassigned to `target`.
 fn factor_source(
+    state: CommandContext<'_>,
     partition: &Partition,
     target: &[BrokerId],
     is_explicit: Option<bool>,
 ) -> FactorSource {
     let (before, after) = (partition.target_replicas().count(), target.len());
+    // Lowering the factor to what the uncordoned brokers allow is the way to remove a broker.
+    let is_default = after > before || after >= placement::default_replication_factor(state.image);
     match is_explicit {
         Some(true) => FactorSource::Unrecorded,
         // A plan that moves nothing confirms the factor.
         None if !partition.is_reassigning() && *partition.replicas == *target => FactorSource::User,
-        _ if after == before || after > before && partition.follows_cluster() => {
+        _ if after == before || is_default && partition.follows_cluster() => {
             partition.states.factor_source
         }
         _ => FactorSource::User,

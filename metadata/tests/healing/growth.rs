@@ -63,7 +63,33 @@ fn growth_that_is_blocked_is_reported_and_resumes() {
     assert_eq!((cluster.run(20), lacking(&mut cluster)), (0, Some(2)));
     cluster.files.clear();
     cluster.configure(ConfigResource::BrokerDefault, &[(MAINTENANCE, "true")]);
-    assert_eq!(cluster.run(20), 0);
+    assert_eq!((cluster.run(20), lacking(&mut cluster)), (0, Some(2)));
     cluster.configure(ConfigResource::BrokerDefault, &[]);
     assert_eq!((cluster.run(20), lacking(&mut cluster)), (6, None));
+}
+
+#[test]
+fn growth_that_maintenance_holds_back_is_reported_even_without_healing() {
+    let mut cluster = single_broker(FactorSource::Cluster);
+    cluster.configure(ConfigResource::BrokerDefault, &[(ENABLE, "false"), (MAINTENANCE, "true")]);
+    cluster.start(2);
+    assert_eq!((cluster.run(5), lacking(&mut cluster)), (0, Some(2)));
+}
+
+#[test]
+fn a_topic_that_shrank_for_a_cordoned_broker_grows_after_the_cordon() {
+    let mut cluster = single_broker(FactorSource::Cluster);
+    cluster.start(2);
+    cluster.run(4);
+    cluster.configure(ConfigResource::Broker(2), &[("cordoned.log.dirs", "*")]);
+    for partition in (0..6).map(|it| TopicPartition::new("t", it)) {
+        cluster.execute(&Command::PlanReassignment {
+            partition,
+            replicas: vec![1],
+            releases: false,
+        });
+    }
+    assert_eq!((cluster.run(20), factors(&cluster)), (0, [1].into()));
+    cluster.configure(ConfigResource::Broker(2), &[]);
+    assert_eq!((cluster.run(4), factors(&cluster)), (6, [2].into()));
 }

@@ -176,6 +176,8 @@ impl<'a> TopicPlan<'a> {
         let replicas = set.image.partitions_of(name).map(|it| {
             it.replicas.iter().filter(|id| !it.removing_replicas.contains(id)).count() as i16
         });
+        let follows = set.image.partitions_of(name).any(|it| it.follows_cluster());
+        let chosen = replicas.max().filter(|_| !follows);
         // Only a restore of the same bytes may continue an interrupted one.
         let copies = self.choices().flat_map(|it| it.1.pieces());
         let checksums = Vec::from_iter(copies.flat_map(|it| it.object.sha256.0));
@@ -183,7 +185,7 @@ impl<'a> TopicPlan<'a> {
         ImportedTopic {
             topic: self.options.name.as_str().into(),
             partitions: self.topic.partitions,
-            replication_factor: self.options.replication_factor.or(replicas.max()).unwrap_or(-1),
+            replication_factor: self.options.replication_factor.or(chosen).unwrap_or(-1),
             configs,
             mirror: Arc::from(format!("{RESTORE_PREFIX}{}", &contents[..12])),
             source: MirrorSource {

@@ -101,6 +101,7 @@ impl LossTracker {
     fn scan_if_changed(&mut self, Observation { image, now, .. }: &Observation) {
         if self.image.partitions.ptr_eq(&image.partitions)
             && self.image.brokers.ptr_eq(&image.brokers)
+            && self.image.configs.ptr_eq(&image.configs)
         {
             return;
         }

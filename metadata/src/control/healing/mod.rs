@@ -68,7 +68,7 @@ pub struct Step {
     pub status: Status,
     /// Whether the next plan needs a survey of the brokers' disks.
     pub wants_usage: bool,
-    /// Whether a partition that follows the cluster has found no place for another replica.
+    /// Whether a partition that follows the cluster must wait for another replica.
     pub is_growth_blocked: bool,
 }
 
@@ -89,7 +89,7 @@ pub struct Healer {
     idle_round: Option<Round>,
     /// Whether the brokers have told this controller for how long others have been fenced.
     has_surveyed: bool,
-    /// Whether the last round could add no replica, although a partition needed one.
+    /// Whether the last round was paused or could add no replica, although a partition needed one.
     is_growth_blocked: bool,
     /// The replicas that the last round could not replace.
     blocked: BTreeMap<(TopicPartition, BrokerId), Obstacle>,
@@ -130,6 +130,7 @@ impl Healer {
     fn plan(&mut self, seen: &Observation, lost: &[LostReplica]) -> Step {
         let Observation { options, image, settings, now, .. } = seen;
         if let Some(status) = find_pause(seen, lost) {
+            self.is_growth_blocked = true;
             return Step { status, ..Step::default() };
         }
         let due = Vec::from_iter(lost.iter().filter(|it| it.is_due()));

@@ -97,13 +97,16 @@ impl MetadataImportCommand {
             let replicas = export.partitions_of(&topic.name).map(|it| it.replicas.to_vec());
             let replicas: Vec<Vec<i32>> = replicas.take(topic.partitions.max(0) as usize).collect();
             let configs = export.configs.get(&ConfigResource::Topic(topic.name.clone()));
-            let factor = replicas.first().map_or(-1, |it| it.len() as i16);
+            // Nobody chose the replicas of such a topic, so this cluster's default applies.
+            let follows = export.partitions_of(&topic.name).any(|it| it.follows_cluster());
+            let factor = replicas.first().filter(|_| !follows).map_or(-1, |it| it.len() as i16);
+            let place_anew = self.place_anew || follows;
             let command = Command::CreateTopic(CreateTopic {
                 name: topic.name.clone(),
                 id: topic.id,
-                partitions: if self.place_anew { topic.partitions } else { -1 },
-                replication_factor: if self.place_anew { factor } else { -1 },
-                assignments: if self.place_anew { Vec::new() } else { replicas },
+                partitions: if place_anew { topic.partitions } else { -1 },
+                replication_factor: if place_anew { factor } else { -1 },
+                assignments: if place_anew { Vec::new() } else { replicas },
                 configs: configs.map(|it| (**it).clone()).unwrap_or_default(),
                 validate_only: false,
             });
