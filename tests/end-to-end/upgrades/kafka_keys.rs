@@ -4,8 +4,12 @@ use config::{Key, client_metrics_keys, group_keys, server_keys, topic_keys};
 use tests::reference_java_source;
 
 /// The keys whose default differs on purpose.
-const OTHER_DEFAULTS: [(&str, &str); 2] = [
+const OTHER_DEFAULTS: [(&str, &str); 6] = [
     ("controller.listener.names", "a broker in ZooKeeper mode has a controller listener too"),
+    ("default.replication.factor", "a record survives the loss of a disk"),
+    ("flush.messages", "a record survives a power failure"),
+    ("log.flush.interval.messages", "likewise"),
+    ("min.insync.replicas", "an acknowledged record is on two of three replicas"),
     ("queued.max.request.bytes", "the memory of requests is always bounded"),
 ];
 
