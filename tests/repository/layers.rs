@@ -13,16 +13,8 @@ const LAYERS: [&str; 9] =
     ["deploy", "common", "proto", "startup", "metadata", "controller", "broker", "tools", "tests"];
 
 /// Leaf crates that any other may use.
-const USABLE_BY_ALL: [&str; 8] = [
-    "authentication",
-    "conditions",
-    "mutants",
-    "net",
-    "recorder",
-    "security",
-    "tls",
-    "util",
-];
+const USABLE_BY_ALL: [&str; 8] =
+    ["authentication", "conditions", "mutants", "net", "recorder", "security", "tls", "util"];
 
 /// The other workspace crates that a crate may depend on, outside its tests. Crates in `tests` may
 /// use any.

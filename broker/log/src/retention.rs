@@ -231,6 +231,8 @@ impl DeletedLog {
 
     /// Removes the deleted log's files from disk. This takes time proportional to their size.
     pub fn remove(self) -> Result<(), StorageError> {
+        // Otherwise a power failure could undo the rename, and bring back a part of the log.
+        self.path.parent().map_or(Ok(()), disk::sync_directory)?;
         disk::remove_directory(&self.path, &self.removal)
     }
 }

@@ -33,9 +33,8 @@ pub(super) fn is_dispensable(
     image: &ClusterImage,
     configs: &mut TopicConfigs<'_>,
 ) -> bool {
-    let is_safe = |it: &metadata::Partition| {
-        it.isr.len() >= configs.of(&it.id.topic).min_isr.of(it)
-    };
+    let is_safe =
+        |it: &metadata::Partition| it.isr.len() >= configs.of(&it.id.topic).min_isr.of(it);
     entry.is_expected
         && entry.is_spare
         && !may_be_last_copy(entry)
