@@ -78,12 +78,18 @@ impl Browser {
 
     /// Waits for an element and clicks it as a person would: it must be visible.
     pub fn click(&self, selector: &str) {
-        let element = eventually(selector, || {
+        eventually(selector, || {
             let query = json!({ "using": "css selector", "value": selector });
             let found = self.session_command("POST", "/elements", &query);
-            Some(found.as_array()?.first()?.as_object()?.values().next()?.as_str()?.to_owned())
+            let element = found.as_array()?.first()?.as_object()?.values().next()?.as_str()?;
+            let path = format!("/session/{}/element/{element}/click", self.session);
+            match try_webdriver(&self.address, "POST", &path, &json!({})) {
+                Ok(_) => Some(()),
+                // The page replaced the element after it was found, so nothing was clicked.
+                Err(failure) if failure["error"] == "stale element reference" => None,
+                Err(failure) => panic!("click {selector}: {}", failure["message"]),
+            }
         });
-        self.session_command("POST", &format!("/element/{element}/click"), &json!({}));
     }
 
     /// A full-page PNG screenshot at this viewport width, in the light or dark theme.
@@ -129,11 +135,17 @@ impl Drop for Browser {
 }
 
 fn webdriver(address: &str, method: &str, path: &str, body: &Value) -> Value {
+    try_webdriver(address, method, path, body)
+        .unwrap_or_else(|failure| panic!("{method} {path}: {}", failure["message"]))
+}
+
+/// The command's value, or WebDriver's error object.
+fn try_webdriver(address: &str, method: &str, path: &str, body: &Value) -> Result<Value, Value> {
     let (status, text) = http(address, method, path, &[], &body.to_string());
     let response: Value =
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"));
-    assert_eq!(status, 200, "{method} {path}: {}", response["value"]["message"]);
-    response["value"].clone()
+    let value = response["value"].clone();
+    if status == 200 { Ok(value) } else { Err(value) }
 }
 
 /// Sends an HTTP request and returns the status and body. `headers` may override `Host`.
