@@ -17,6 +17,8 @@ PERMITTED = $(if $(filter 0,$(shell id -u)),all(),not test(/::machines::|as_root
 # Only `make tiered` runs the tests that need an S3 server.
 ON_S3 = test(/(^|::)on_s3::/)
 SELECTED = ($(FILTER)) & ($(PERMITTED)) & not $(ON_S3)
+# The tests whose names contain a line of this file run in `make test-slow`, and not in CI.
+SLOW = ($(patsubst %,test(%) |,$(file <tests/slow-tests.txt)) none())
 PYTHON_HARNESS = PYTHONPATH=$(CURDIR)/tests/harness/python
 
 SIMULATION = $(TESTING)/simulation
@@ -25,6 +27,7 @@ HISTORIES = tests/simulation/histories/*.txt
 FAMILY_HISTORIES = tests/simulation/histories/families/*.txt
 # The metadata stores of simulated clusters.
 SIMULATED = memory raft zookeeper
+FIXED_SEEDS = 200
 
 ##@ Run some of the tests
 
@@ -47,9 +50,20 @@ check-histories: build-tests
 	    $(DEV)/simulation --mode $$mode seeds --from 1001 --count 10 || exit 1; \
 	done
 
+# What CI runs after `make test`.
 test-rest:
-	@$(STAGES) lint switch-model election-model check-histories histories mutant-histories sweep seeds other-tests \
-	    lifetime-scripts long-targets
+	@$(STAGES) lint-and-models histories mutant-histories sweep seeds FIXED_SEEDS=15 other-tests lifetime-scripts \
+	    long-targets
+
+test-slow: ## Run the part of `make test-all` that CI leaves to the release check
+	@$(STAGES) check-histories seeds slow-tests
+
+# The linters, the build and the model checkers each leave a core idle at times.
+lint-and-models: tools-check
+	@$(MAKE) --no-print-directory --keep-going --jobs serial-lint switch-model election-model
+
+serial-lint:
+	@$(STAGES) lint
 
 # What can be known of the long targets without running them.
 long-targets: tools-python
@@ -69,7 +83,11 @@ main-tests: tools-clients build-tests
 	$(NEXTEST) --tests --profile main -E '$(SELECTED)'
 
 other-tests: build-test-programs build-tests tools-test
-	$(NEXTEST) --tests --profile main --status-level pass --ignore-default-filter -E 'not default() & $(SELECTED)'
+	$(NEXTEST) --tests --profile main --status-level pass --ignore-default-filter \
+	    -E 'not default() & not $(SLOW) & $(SELECTED)'
+
+slow-tests: build-test-programs build-tests tools-test
+	$(NEXTEST) --tests -E '$(SLOW) & $(SELECTED)'
 
 # Crate tests and end-to-end tests in one run, so that their waits overlap.
 all-tests: build-test-programs build-tests tools-test
@@ -115,7 +133,7 @@ sweep: build-simulation
 	$(SIMULATION) --mode raft sweep
 
 seeds: build-simulation
-	for mode in $(SIMULATED); do $(SIMULATION) --mode $$mode seeds --count 200 --twice || exit 1; done
+	for mode in $(SIMULATED); do $(SIMULATION) --mode $$mode seeds --count $(FIXED_SEEDS) --twice || exit 1; done
 
 # Explores every interleaving of a mode switch in small clusters, and checks that the model's mutants are found.
 switch-model: build-test-programs ## Run the model checker of the mode switch
