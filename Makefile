@@ -63,7 +63,7 @@ test: ## Run the crate tests, a history of each family and the main end-to-end t
 test-all: ## Run `make test`, lint and all other tests
 	@$(STAGES) test test-rest test-slow
 
-ci: ## Run `make demo` and `make test` in a clean Debian root, and then lint and most other tests (root)
+ci: ## Run `make demo` and `make test` in a clean Debian root, and then lint and the quicker tests (root)
 	.ci/run
 
 # Read-only checks; `make fix` is the twin that changes files.

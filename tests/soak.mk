@@ -1,4 +1,4 @@
-# The tests that take too long for CI.
+# The tests that take too long for `make test-all`.
 
 # Where `make soak` keeps its progress and the histories that failed.
 SOAK ?= $(HOME)/.cache/janus/soak

@@ -17,8 +17,6 @@ PERMITTED = $(if $(filter 0,$(shell id -u)),all(),not test(/::machines::|as_root
 # Only `make tiered` runs the tests that need an S3 server.
 ON_S3 = test(/(^|::)on_s3::/)
 SELECTED = ($(FILTER)) & ($(PERMITTED)) & not $(ON_S3)
-# The tests whose names contain a line of this file run in `make test-slow`, and not in CI.
-SLOW = ($(patsubst %,test(%) |,$(file <tests/slow-tests.txt)) none())
 PYTHON_HARNESS = PYTHONPATH=$(CURDIR)/tests/harness/python
 
 SIMULATION = $(TESTING)/simulation
@@ -27,7 +25,6 @@ HISTORIES = tests/simulation/histories/*.txt
 FAMILY_HISTORIES = tests/simulation/histories/families/*.txt
 # The metadata stores of simulated clusters.
 SIMULATED = memory raft zookeeper
-FIXED_SEEDS = 200
 
 ##@ Run some of the tests
 
@@ -50,20 +47,13 @@ check-histories: build-tests
 	    $(DEV)/simulation --mode $$mode seeds --from 1001 --count 10 || exit 1; \
 	done
 
-# What CI runs after `make test`.
+# What CI runs after `make test`. Nothing here may need the testing profile, whose build CI has no time for.
 test-rest:
-	@$(STAGES) lint-and-models histories mutant-histories sweep seeds FIXED_SEEDS=15 other-tests lifetime-scripts \
-	    long-targets
+	@$(STAGES) lint raft-histories quick-tests long-targets
 
 test-slow: ## Run the part of `make test-all` that CI leaves to the release check
-	@$(STAGES) check-histories seeds slow-tests
-
-# The linters, the build and the model checkers each leave a core idle at times.
-lint-and-models: tools-check
-	@$(MAKE) --no-print-directory --keep-going --jobs serial-lint switch-model election-model
-
-serial-lint:
-	@$(STAGES) lint
+	@$(STAGES) switch-model election-model check-histories histories mutant-histories sweep seeds other-tests \
+	    lifetime-scripts
 
 # What can be known of the long targets without running them.
 long-targets: tools-python
@@ -74,6 +64,9 @@ long-targets: tools-python
 main-histories: build-tests
 	for mode in raft zookeeper; do $(DEV)/simulation --mode $$mode play $(FAMILY_HISTORIES) || exit 1; done
 
+raft-histories: build-tests
+	$(DEV)/simulation --mode raft play $(HISTORIES)
+
 mutant-histories: build-simulation
 	$(SIMULATION) play tests/simulation/histories/mutants/*.txt
 
@@ -82,12 +75,12 @@ main-tests: UNDER_TEST = $(DEV)
 main-tests: tools-clients build-tests
 	$(NEXTEST) --tests --profile main -E '$(SELECTED)'
 
-other-tests: build-test-programs build-tests tools-test
-	$(NEXTEST) --tests --profile main --status-level pass --ignore-default-filter \
-	    -E 'not default() & not $(SLOW) & $(SELECTED)'
+quick-tests: UNDER_TEST = $(DEV)
+quick-tests: build-tests tools-test
+	$(NEXTEST) --tests --profile quick -E '$(SELECTED)'
 
-slow-tests: build-test-programs build-tests tools-test
-	$(NEXTEST) --tests -E '$(SLOW) & $(SELECTED)'
+other-tests: build-test-programs build-tests tools-test
+	$(NEXTEST) --tests --profile main --status-level pass --ignore-default-filter -E 'not default() & $(SELECTED)'
 
 # Crate tests and end-to-end tests in one run, so that their waits overlap.
 all-tests: build-test-programs build-tests tools-test
@@ -133,7 +126,7 @@ sweep: build-simulation
 	$(SIMULATION) --mode raft sweep
 
 seeds: build-simulation
-	for mode in $(SIMULATED); do $(SIMULATION) --mode $$mode seeds --count $(FIXED_SEEDS) --twice || exit 1; done
+	for mode in $(SIMULATED); do $(SIMULATION) --mode $$mode seeds --count 200 --twice || exit 1; done
 
 # Explores every interleaving of a mode switch in small clusters, and checks that the model's mutants are found.
 switch-model: build-test-programs ## Run the model checker of the mode switch
