@@ -85,7 +85,7 @@ impl Browser {
             let path = format!("/session/{}/element/{element}/click", self.session);
             match try_webdriver(&self.address, "POST", &path, &json!({})) {
                 Ok(_) => Some(()),
-                // The page replaced the element after it was found, so nothing was clicked.
+                // The page re-rendered after the lookup, so the click was not sent. Retry.
                 Err(failure) if failure["error"] == "stale element reference" => None,
                 Err(failure) => panic!("click {selector}: {}", failure["message"]),
             }
@@ -139,7 +139,7 @@ fn webdriver(address: &str, method: &str, path: &str, body: &Value) -> Value {
         .unwrap_or_else(|failure| panic!("{method} {path}: {}", failure["message"]))
 }
 
-/// The command's value, or WebDriver's error object.
+/// Sends a WebDriver command. Returns the response's `value`, as an error unless the status is 200.
 fn try_webdriver(address: &str, method: &str, path: &str, body: &Value) -> Result<Value, Value> {
     let (status, text) = http(address, method, path, &[], &body.to_string());
     let response: Value =

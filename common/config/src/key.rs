@@ -425,7 +425,7 @@ pub fn nearest_key_name(
     }
     let (length, bound) = (name.chars().count(), (name.len() / 3).clamp(1, 5));
     keys.filter(|key| key.usage != KeySupport::Retired)
-        // The distance is at least the difference in length, which is much cheaper to compute.
+        // The difference in length is a cheap lower bound of the edit distance.
         .filter(|key| key.name.len().abs_diff(length) <= bound)
         .map(|key| (strsim::osa_distance(name, key.name), key.name))
         .filter(|(distance, _)| *distance <= bound)
