@@ -75,7 +75,7 @@ pub struct ReplicaCounts {
 }
 
 impl ReplicaCounts {
-    /// Gives the highest minimum, until the partition's record is known.
+    /// For a replica that has not seen its partition's record yet. It requires the highest minimum.
     pub const UNKNOWN: Self = Self { settled: usize::MAX, required_max: usize::MAX };
 }
 

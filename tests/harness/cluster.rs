@@ -405,7 +405,8 @@ pub fn janus(words: &str) -> Program {
     janus_of_release(&binaries(), words)
 }
 
-fn janus_of_release(release: &Path, words: &str) -> Program {
+/// The same with the programs in the directory `release`.
+pub fn janus_of_release(release: &Path, words: &str) -> Program {
     let mut program =
         Program::new(release.join("janus")).env("JANUS_BIN_DIR", release.to_str().unwrap());
     for variable in ["JANUS_DATA", "JANUS_BOOTSTRAP", "RUST_LOG"] {

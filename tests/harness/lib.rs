@@ -28,8 +28,9 @@ pub use clients::{
     JavaClient, QUICK_JVM, java_source, kafka_tool, kcat, python, reference_java_source,
 };
 pub use cluster::{
-    Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, binaries, demo_binaries, janus, with_cluster,
-    with_cluster_in, with_cluster_in_any_mode, with_cluster_of_release, with_fixture_cluster,
+    Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, binaries, demo_binaries, janus, janus_of_release,
+    with_cluster, with_cluster_in, with_cluster_in_any_mode, with_cluster_of_release,
+    with_fixture_cluster,
 };
 pub use machines::{
     FOURTH_MACHINE, Machines, host, with_bare_machines, with_machines, with_secured_machines,

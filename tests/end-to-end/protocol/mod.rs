@@ -11,4 +11,4 @@ pub(crate) mod response_fields;
 mod share_groups;
 mod share_sessions;
 mod streams_groups;
-mod zero_copy;
+pub(crate) mod zero_copy;

@@ -12,9 +12,9 @@ use tests::{Cluster, eventually, with_cluster_in_any_mode};
 use crate::storage::disks::evict;
 use crate::support::wire;
 
-const NO_TAIL_CACHE: &str = "janus.log.tail.cache.bytes=0";
-/// The files of older deployments have this key.
-const CHECK_EXPIRATION: &str = "janus.fetch.check.expiration.ms";
+pub(crate) const NO_TAIL_CACHE: &str = "janus.log.tail.cache.bytes=0";
+/// `janus deploy init` of release 0.5.0 wrote this key, which made brokers skip checks.
+pub(crate) const CHECK_EXPIRATION: &str = "janus.fetch.check.expiration.ms";
 const VERSION: i16 = 11;
 
 fn produce_lines(cluster: &Cluster, count: usize) -> String {
@@ -41,29 +41,30 @@ fn consumers_get_every_record_from_regions_that_end_inside_a_batch() {
 #[test]
 fn a_corrupt_record_that_another_program_has_loaded_is_repaired_and_never_served() {
     let expiration = format!("{CHECK_EXPIRATION}=600000");
-    with_cluster_in_any_mode(&[&expiration, NO_TAIL_CACHE], |cluster| {
-        cluster.allow_logged_error("corrupt data in");
-        cluster.janus_json(&format!("config set broker default {expiration}"));
-        cluster.create_topic("orders", 1, &[]);
-        let lines: String = (0..500).map(|it| format!("pay {it:03} {:0990}\n", 0)).collect();
-        cluster.kcat("-P -t orders -X batch.num.messages=30").input(&*lines).run_successfully();
-        let leader = cluster.wait_for_leader("orders", 0);
-        let path = cluster.log_dir(leader).join("orders-0/00000000000000000000.log");
-        let intact = std::fs::read(&path).unwrap();
-        let position = intact.windows(7).position(|it| it == b"pay 100").unwrap();
-        let segment = File::options().write(true).open(&path).unwrap();
-        segment.write_all_at(b"pay 900", position as u64).unwrap();
-        evict(&segment);
-        // As a backup does, load the pages from the disk without the broker's knowledge.
-        assert!(std::fs::read(&path).unwrap() != intact);
+    let settings = [&expiration, NO_TAIL_CACHE];
+    with_cluster_in_any_mode(&settings, assert_corruption_is_repaired_and_not_served);
+}
 
-        let read = cluster.kcat("-C -t orders -e -q -X check.crcs=false").run_successfully();
-        assert!(read == lines, "{:?}", read.lines().nth(100).map(|it| &it[..7]));
-        eventually("the batch is repaired", || {
-            (std::fs::read(&path).ok()? == intact).then_some(())
-        });
-        cluster.janus_json(&format!("config unset broker default {CHECK_EXPIRATION}"));
-    });
+pub(crate) fn assert_corruption_is_repaired_and_not_served(cluster: &Cluster) {
+    cluster.allow_logged_error("corrupt data in");
+    cluster.janus_json(&format!("config set broker default {CHECK_EXPIRATION}=600000"));
+    cluster.create_topic("orders", 1, &[]);
+    let lines: String = (0..500).map(|it| format!("pay {it:03} {:0990}\n", 0)).collect();
+    cluster.kcat("-P -t orders -X batch.num.messages=30").input(&*lines).run_successfully();
+    let leader = cluster.wait_for_leader("orders", 0);
+    let path = cluster.log_dir(leader).join("orders-0/00000000000000000000.log");
+    let intact = std::fs::read(&path).unwrap();
+    let position = intact.windows(7).position(|it| it == b"pay 100").unwrap();
+    let segment = File::options().write(true).open(&path).unwrap();
+    segment.write_all_at(b"pay 900", position as u64).unwrap();
+    evict(&segment);
+    // As a backup does, load the pages from the disk without the broker's knowledge.
+    assert!(std::fs::read(&path).unwrap() != intact);
+
+    let read = cluster.kcat("-C -t orders -e -q -X check.crcs=false").run_successfully();
+    assert!(read == lines, "{:?}", read.lines().nth(100).map(|it| &it[..7]));
+    eventually("the batch is repaired", || (std::fs::read(&path).ok()? == intact).then_some(()));
+    cluster.janus_json(&format!("config unset broker default {CHECK_EXPIRATION}"));
 }
 
 /// Sends a Fetch request, and returns once its response has begun to arrive.

@@ -33,6 +33,7 @@ mod apache_kafka;
 mod brokers;
 mod bucket;
 mod environment;
+mod generated_replication;
 mod links;
 mod monitoring;
 mod paths;

@@ -122,6 +122,30 @@ fn soak_three_local_brokers_lose_nothing() {
 
 #[test]
 #[ignore = "make soak"]
+fn soak_one_broker_with_zookeeper_loses_nothing() {
+    nothing_is_lost(Way::UpWithZooKeeper, 1, &[]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_three_brokers_with_zookeeper_lose_nothing() {
+    nothing_is_lost(Way::UpWithZooKeeper, 3, &[1, 2, 3]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_one_upgraded_broker_loses_nothing() {
+    nothing_is_lost(Way::Upgraded, 1, &[]);
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_three_upgraded_brokers_lose_nothing() {
+    nothing_is_lost(Way::Upgraded, 3, &[1]);
+}
+
+#[test]
+#[ignore = "make soak"]
 fn soak_one_deployed_broker_loses_nothing() {
     nothing_is_lost(Way::Deploy, 1, &[]);
 }

@@ -4,6 +4,8 @@ use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use health::{BrokerState, ServerId};
 use indicatif::HumanBytes;
+use metadata::FULL_REPLICATION_FACTOR;
+use metadata::features::{JANUS_VERSION, RELEASE_0_6, level_of};
 use serde_json::json;
 use util::words::{self, plain_count_with_noun};
 
@@ -123,7 +125,12 @@ impl Add {
     async fn run(self, common: &GlobalOptions) -> Result<()> {
         let output = common.output();
         let cluster = common.cluster_to_start()?;
-        let registered: Vec<i32> = cluster.status().await?.brokers.iter().map(|it| it.id).collect();
+        let status = cluster.status().await?;
+        // Kafka's tools can finalize a cluster too.
+        if status.features.is_some_and(|it| level_of(&it.finalized, JANUS_VERSION) >= RELEASE_0_6) {
+            super::features::apply_default_replication(common).await?;
+        }
+        let registered: Vec<i32> = status.brokers.iter().map(|it| it.id).collect();
         let progress = output.start_spinner("starting the broker");
         let broker = cluster.add_broker(&registered).await?;
         progress.finish_and_clear();
@@ -131,10 +138,13 @@ impl Add {
         output.print_json_or_message(&document, || {
             format!("{} listening on {}", broker.id, broker.endpoint())
         })?;
-        output.note(
-            "the broker has no replicas yet; run `janus topics move --balance` to \
-                     rebalance the cluster",
-        );
+        output.note(match registered.len() < FULL_REPLICATION_FACTOR {
+            true => "topics that were created without a replication factor gain a replica on it",
+            false => {
+                "the broker has no replicas yet; run `janus topics move --balance` to \
+                 rebalance the cluster"
+            }
+        });
         Ok(())
     }
 }

@@ -90,8 +90,11 @@ impl FeaturesCommand {
             if is_irreversible && !yes && can_prompt() {
                 confirm("Finalize the upgrade? Servers cannot be rolled back afterwards.")?;
             }
-            return finalize(common, &self.controllers, controllers.as_ref(), &features, dry_run)
-                .await;
+            finalize(common, &self.controllers, controllers.as_ref(), &features, dry_run).await?;
+            if !dry_run && common.selected_local_cluster()?.is_some() {
+                apply_default_replication(common).await?;
+            }
+            return Ok(());
         }
         let output = common.output();
         output.print_json_or_table(&features, || table(&features))?;
@@ -103,6 +106,27 @@ impl FeaturesCommand {
         }
         Ok(())
     }
+}
+
+/// Lets the replication of a finalized local cluster follow its size, if release 0.5.0 has fixed it.
+pub(super) async fn apply_default_replication(common: &GlobalOptions) -> Result<()> {
+    let removed = common.local_cluster_handle()?.remove_generated_replication_settings()?;
+    if removed.is_empty() {
+        return Ok(());
+    }
+    let output = common.output();
+    output.note(format!(
+        "removed the generated {} from each server.properties, so that topics gain replicas as \
+         brokers join",
+        removed.join(", ")
+    ));
+    let progress = output.start_spinner("restarting");
+    let restart = async {
+        common.cluster_to_start()?.rolling_restart(&common.wait_policy(&progress), drop).await
+    };
+    let restarted = restart.await;
+    progress.finish_and_clear();
+    restarted.context("the new settings are not in effect until you run `janus restart all`")
 }
 
 /// Fetches the feature levels from the active controller, or else from each broker.

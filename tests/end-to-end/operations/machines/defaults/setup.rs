@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 
 use serde_json::Value;
-use tests::{Machines, Program, eventually, host, janus};
+use tests::{Machines, Program, eventually, host, janus, janus_of_release};
 
 use super::disk::Disk;
 use crate::operations::machines::image_backups::{AS_USER, install_image};
@@ -18,12 +18,16 @@ pub(super) enum Way {
     Files,
     /// `janus up`, with the directories of broker N and controller 100 + N on disk N.
     Up,
+    /// The same in ZooKeeper mode, with ZooKeeper server N on disk N.
+    UpWithZooKeeper,
+    /// The same as `Up`, but the previous release has created the cluster.
+    Upgraded,
     Deploy,
     /// The entry point of the image, with both roles in each container.
     Image,
 }
 
-/// Machines with one disk, one broker and one controller each.
+/// A cluster whose machines each have one disk, one broker and one controller.
 pub(super) struct Setup<'a> {
     machines: &'a Machines,
     way: Way,
@@ -42,7 +46,9 @@ impl<'a> Setup<'a> {
         setup.bootstrap = setup.list(|number| format!("{}:9092", host(number)));
         match way {
             Way::Files => setup.numbers().for_each(|number| setup.write_files(number)),
-            Way::Up => setup.bootstrap = setup.create_local_cluster(),
+            Way::Up | Way::UpWithZooKeeper | Way::Upgraded => {
+                setup.bootstrap = setup.create_local_cluster();
+            }
             Way::Deploy => setup.deploy(),
             Way::Image => setup.numbers().for_each(|number| setup.create_container(number)),
         }
@@ -90,11 +96,24 @@ impl<'a> Setup<'a> {
     /// Returns the bootstrap servers.
     fn create_local_cluster(&self) -> String {
         let size = self.disks.len();
-        let up = self.local(&format!("up --detach -o json --brokers {size} --controllers {size}"));
+        let mut words = format!("up --detach -o json --brokers {size} --controllers {size}");
+        let mut roles = Vec::from(ROLES);
+        if self.way == Way::UpWithZooKeeper {
+            words += &format!(" --mode zookeeper --zookeepers {size}");
+            roles.push("zookeeper");
+        }
+        let up = match self.way {
+            Way::Upgraded => {
+                let old = std::env::var_os("JANUS_RELEASED_BIN_DIR").unwrap();
+                let data = self.machines.scratch_dir().join("local");
+                janus_of_release(old.as_ref(), "--data").argument(data).split_args(&words)
+            }
+            _ => self.local(&words),
+        };
         let up: Value = serde_json::from_str(&up.run_successfully()).unwrap();
         self.local("down").run_successfully();
         for (number, disk) in self.numbers().zip(&self.disks) {
-            for (role, id) in ROLES.into_iter().zip([100 + number, number]) {
+            for (role, id) in roles.iter().zip([100 + number, number, number]) {
                 let data = self.machines.scratch_dir().join(format!("local/{role}-{id}/data"));
                 let moved = disk.mount_point.join(role);
                 Program::new("mv").argument(&data).argument(&moved).run_successfully();
@@ -133,7 +152,7 @@ impl<'a> Setup<'a> {
     fn units(&self) -> &'static [&'static str] {
         match self.way {
             Way::Files | Way::Deploy => self.machines.units(),
-            Way::Up => &[],
+            Way::Up | Way::UpWithZooKeeper | Way::Upgraded => &[],
             Way::Image => &["janus-server"],
         }
     }
@@ -145,7 +164,7 @@ impl<'a> Setup<'a> {
 
     /// Also waits until all brokers run, and all replicas are in sync.
     pub(super) fn start_stopped_servers(&self) {
-        if self.way == Way::Up {
+        if matches!(self.way, Way::Up | Way::UpWithZooKeeper | Way::Upgraded) {
             self.local("up --detach").run_successfully();
         }
         for number in self.numbers() {
@@ -170,7 +189,7 @@ impl<'a> Setup<'a> {
         match self.way {
             Way::Files => self.format(number, "broker", "root"),
             Way::Deploy => self.format(number, "broker", "janus"),
-            Way::Up => {
+            Way::Up | Way::UpWithZooKeeper | Way::Upgraded => {
                 fs::create_dir(directory).unwrap();
                 let id = meta.lines().find_map(|it| it.strip_prefix("cluster.id=")).unwrap();
                 let file = format!("local/broker-{number}/server.properties");
