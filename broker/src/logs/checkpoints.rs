@@ -43,6 +43,17 @@ impl CheckpointOffsets {
     /// restart, even if no log directory is missing by then.
     pub(super) const UNCOPIED: Self = Self { recovery_point: -2, ..Self::LOST };
 
+    /// Like [`Self::UNCOPIED`], for a log that may be in the missing log directory `id`. It has no
+    /// meaning once that directory is back, with its own record of the logs.
+    pub(super) fn while_missing(id: Uuid) -> Self {
+        let fingerprint = (id.as_u64_pair().1 >> 8).cast_signed();
+        Self { recovery_point: Self::UNCOPIED.recovery_point - 1 - fingerprint, ..Self::LOST }
+    }
+
+    pub(super) fn is_uncopied(self) -> bool {
+        self.recovery_point <= Self::UNCOPIED.recovery_point
+    }
+
     /// The offsets to assume for a log without checkpoint entries. The recovery point is the start
     /// of the active segment, so that log recovery does not mistake gaps from compaction for lost
     /// data.

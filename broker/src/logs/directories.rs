@@ -174,6 +174,36 @@ impl Directories {
             || self.previous_log_dir_lists().any(|ids| ids.len() > self.len())
     }
 
+    /// The id of the missing log directory, if there is just one, and nothing else suggests that the
+    /// replica had records.
+    pub(super) fn only_cause_of_loss(
+        &self,
+        key: PartitionId,
+        name: &PartitionName,
+    ) -> Option<Uuid> {
+        let has_other_cause = self.iter().any(|it| {
+            it.is_new
+                || it.last_log_dirs.is_none()
+                || it.may_have_lost_entry(name)
+                || it.high_watermarks().had_committed_records(key)
+        });
+        let listed = self.previous_log_dir_lists().flatten();
+        let missing = BTreeSet::from_iter(listed.filter(|id| self.iter().all(|it| it.id != **id)));
+        missing.first().map(|it| **it).filter(|_| missing.len() == 1 && !has_other_cause)
+    }
+
+    /// The directory's checkpoint entry, unless it waits for a log directory that is back.
+    pub(super) fn current_entry(
+        &self,
+        directory: &LogDirectory,
+        name: &PartitionName,
+    ) -> Option<CheckpointOffsets> {
+        let is_outdated = |entry: &CheckpointOffsets| {
+            self.iter().any(|it| !it.is_new && CheckpointOffsets::while_missing(it.id) == *entry)
+        };
+        directory.checkpointed_offsets(name).filter(|it| !is_outdated(it))
+    }
+
     fn previous_log_dir_lists(&self) -> impl Iterator<Item = &Vec<Uuid>> {
         self.iter().filter_map(|it| it.last_log_dirs.as_ref())
     }

@@ -165,7 +165,8 @@ impl LogLocator<'_> {
                 directory.last_log_dirs.as_ref().is_some_and(|ids| ids.iter().all(is_present));
             self.is_startup && (directory.is_new || !has_all)
         };
-        let has_entry = |directory: &LogDirectory| match directory.checkpointed_offsets(name) {
+        let has_entry = |directory: &LogDirectory| match directories.current_entry(directory, name)
+        {
             _ if self.is_startup && directory.may_have_lost_entry(name) => true,
             Some(entry) => entry != CheckpointOffsets::default(),
             None => may_lack_directory(directory),

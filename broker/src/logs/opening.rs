@@ -162,9 +162,9 @@ impl Opener<'_> {
             match self.check_and_place(request, location, &mut budgets) {
                 Ok(opening) => openings.push(opening),
                 Err(error) => {
-                    lost.extend(
-                        self.lost_log_checkpoint(&error).map(|it| (name_of(&request.state.id), it)),
-                    );
+                    let name = name_of(&request.state.id);
+                    let entry = self.lost_log_checkpoint(request.key, &name, &error);
+                    lost.extend(entry.map(|it| (name, it)));
                     results.push((request.key, request.state.id.clone(), Err(error)));
                 }
             }
@@ -255,11 +255,12 @@ impl Opener<'_> {
     ) -> bool {
         let directories = self.directories;
         let was_deferred = || {
-            let entry = Some(CheckpointOffsets::UNCOPIED);
             // Skip the disk space check if a log directory is new: it presumably replaces a failed
             // disk.
             !directories.iter().any(|it| it.is_new)
-                && directories.iter().any(|it| it.checkpointed_offsets(name) == entry)
+                && directories.iter().any(|it| {
+                    it.checkpointed_offsets(name).is_some_and(CheckpointOffsets::is_uncopied)
+                })
         };
         match location {
             LogSearchResult::Lost => {
@@ -299,9 +300,17 @@ impl Opener<'_> {
 
     /// The checkpoint entry that marks this replica's log as lost across a broker restart. `None`
     /// if `error` does not mean a lost log.
-    fn lost_log_checkpoint(&self, error: &OpenError) -> Option<CheckpointOffsets> {
+    fn lost_log_checkpoint(
+        &self,
+        key: PartitionId,
+        name: &PartitionName,
+        error: &OpenError,
+    ) -> Option<CheckpointOffsets> {
         match error {
             OpenError::Lost if !self.directories.is_any_missing() => Some(CheckpointOffsets::LOST),
+            OpenError::Lost if let Some(id) = self.directories.only_cause_of_loss(key, name) => {
+                Some(CheckpointOffsets::while_missing(id))
+            }
             OpenError::Lost | OpenError::DirectoryFailed(_) | OpenError::Deferred(_) => {
                 Some(CheckpointOffsets::UNCOPIED)
             }
