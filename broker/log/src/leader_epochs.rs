@@ -181,7 +181,10 @@ impl EpochCacheBuilder {
         let (epoch, mut start_offset) = (header.partition_leader_epoch, header.base_offset);
         match (self.previous, self.corruption.take()) {
             // Records before the first epoch would count as deleted.
-            (None, Some((offset, _))) => start_offset = offset,
+            (None, Some((offset, error))) => {
+                start_offset = offset;
+                self.uncertain = (epoch > 0).then_some(error);
+            }
             (Some(previous), Some((_, error))) if previous.epoch != epoch => {
                 self.uncertain.get_or_insert(error);
             }
