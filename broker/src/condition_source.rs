@@ -8,6 +8,8 @@ use std::sync::Arc;
 use conditions::{Condition, ConditionList, kinds};
 use config::{DynamicSettings, setting};
 use metadata::backup::{LAST_BACKUP_FILE, is_expiration_paused};
+use metadata::control::describe_min_isr_difference;
+use metadata::deletion_defaults::{broker_settings, describe_differences};
 use metadata::{BrokerId, ClusterImage, MirrorState};
 use telemetry::ConditionMonitor;
 use util::words;
@@ -15,7 +17,7 @@ use util::words;
 use crate::blocking;
 use crate::broker::Broker;
 use crate::clock::now_ms;
-use crate::replica::{dynamic_settings, list_storage_conditions};
+use crate::replica::list_storage_conditions;
 
 /// Checks the conditions periodically, so that they are logged even if no tool asks.
 pub async fn check_periodically(broker: Arc<Broker>) {
@@ -39,9 +41,18 @@ pub fn check(broker: &Broker) -> Vec<Condition> {
         }
         let image = broker.image();
         list_stopped_mirrors(&image, broker.options.id, list);
-        let settings = dynamic_settings(&broker.settings, &image, broker.options.id);
+        let settings = broker_settings(&broker.settings, &image, broker.options.id);
         for message in settings.overridden_by_dynamic() {
             list.add(kinds::SETTING_OVERRIDDEN, message);
+        }
+        // One broker lists these for the whole cluster.
+        if image.brokers.values().find(|it| !it.fenced).is_some_and(|it| it.id == broker.options.id)
+        {
+            for message in
+                describe_differences(&image).into_iter().chain(describe_min_isr_difference(&image))
+            {
+                list.add(kinds::SETTINGS_DIFFER, message);
+            }
         }
         if is_expiration_paused(&image) {
             list.add(kinds::EXPIRATION_PAUSED, "records and offsets stay beyond their retention");

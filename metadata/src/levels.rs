@@ -76,6 +76,7 @@ impl Command {
             | Self::Reconcile
             | Self::FormCluster { .. }
             | Self::DeclareSettings(_)
+            | Self::PublishDeletionDefaults(_)
             | Self::ReassignPartition { .. }
             | Self::RemoveController { .. } => INITIAL,
             Self::AlterConfigs(it) => {

@@ -20,6 +20,7 @@ mod commit;
 #[cfg(feature = "contract")]
 pub mod contract;
 pub mod control;
+pub mod deletion_defaults;
 pub mod deletion_proof;
 mod delta;
 pub mod features;

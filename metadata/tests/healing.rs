@@ -9,7 +9,7 @@ use metadata::control::{AlterPartition, empty_brokers, topics_lacking_replicas};
 use metadata::healing::throttles::{ADDED_ENTRIES, LISTS, RATES, REPLACED_RATES};
 use metadata::healing::{
     BALANCING, ConfigExpiry, Disk, DiskUsage, FencingTimes, Healer, MAINTENANCE, MovePlan,
-    Observation, Options, PAUSE, StaticSettings, Status, UsageReports, leftover_throttles,
+    Observation, Options, PAUSE, Status, UsageReports, leftover_throttles,
 };
 use metadata::{
     Broker, BrokerId, ClusterImage, Command, Config, ConfigResource, ControllerSettings,
@@ -19,7 +19,6 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 mod growth;
-mod retention;
 
 const DELAY: u64 = 60;
 const TOPIC_ID: Uuid = Uuid::from_u128(9);
@@ -43,8 +42,6 @@ struct Cluster {
     stalled: BTreeSet<i32>,
     silent: BTreeSet<BrokerId>,
     are_uploads_overdue: bool,
-    /// The setting in a broker's file, or `None` if its release reports none.
-    files: BTreeMap<BrokerId, Option<(&'static str, &'static str)>>,
 }
 
 impl Cluster {
@@ -157,17 +154,6 @@ impl Cluster {
         self.image.brokers.keys().copied().filter(is_reporting).map(report).collect()
     }
 
-    fn settings(&self) -> StaticSettings {
-        let mut settings = StaticSettings::default();
-        for id in self.image.brokers.keys() {
-            match self.files.get(id) {
-                Some(None) => {}
-                file => settings.record(*id, 1, file.copied().flatten().into_iter()),
-            }
-        }
-        settings
-    }
-
     fn observation(&self) -> Observation {
         let delay = Duration::from_secs(DELAY);
         let options = Options { is_enabled: true, delay, ..ControllerSettings::default().healing };
@@ -184,7 +170,6 @@ impl Cluster {
                 .collect(),
             fenced_for: self.fencing.durations(self.now),
             usage: self.wants_usage.then(|| self.usage()),
-            settings: self.settings(),
             now: self.now,
         }
     }

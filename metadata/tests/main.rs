@@ -4,6 +4,7 @@ mod access;
 mod adoption;
 mod codec;
 mod control;
+mod deletion_defaults;
 mod features;
 mod healing;
 mod images;

@@ -102,8 +102,6 @@ class World:
         self.denials: dict[str, dict[str, int]] = {"east": {}, "west": {}}
         # The users that operations have created on the active site, with their passwords.
         self.users: dict[str, str] = {}
-        # The brokers of the active site whose file differs from the others'.
-        self.odd_brokers: set[int] = set()
         self.partitions_written: dict[str, list[int]] = {}
         self._writer: Writer | None = None
         self._admin: AdminClient | None = None

@@ -23,6 +23,12 @@ pub trait ClusterMetadataView {
     /// The finalized level of one of Kafka's features, such as `transaction.version`.
     fn finalized_feature_level(&self, name: &str) -> i16;
 
+    /// The cluster's value of a broker setting that limits how long state is kept. `None` if the
+    /// broker's own value applies.
+    fn retention_limit(&self, _key: &'static str) -> Option<i64> {
+        None
+    }
+
     /// Whether committed offsets stay beyond their retention.
     fn is_expiration_paused(&self) -> bool {
         false

@@ -91,14 +91,20 @@ impl Coordinator {
         if cluster.is_expiration_paused() {
             return;
         }
+        let retention_ms = cluster
+            .retention_limit("offsets.retention.minutes")
+            .map_or(self.context.config.offsets_retention_ms, |minutes| minutes * 60_000);
         let mut tombstones = Tombstones::default();
         // Share groups do not expire.
         let consumer = self.modern_groups.values().filter(|it| it.group_type.commits_offsets());
         let group_ids: Vec<Name> =
             self.groups.keys().chain(consumer.map(|it| &it.id)).cloned().collect();
         for group_id in group_ids {
-            let (expired, kept): (Vec<_>, Vec<_>) =
-                self.offsets.keys_of(&group_id).into_iter().partition(|key| self.has_expired(key));
+            let (expired, kept): (Vec<_>, Vec<_>) = self
+                .offsets
+                .keys_of(&group_id)
+                .into_iter()
+                .partition(|key| self.has_expired(key, retention_ms));
             self.add_offset_tombstones(&mut tombstones, expired);
             let is_joining =
                 self.groups.get(&group_id).is_some_and(|it| !it.pending_members.is_empty());
@@ -114,7 +120,7 @@ impl Coordinator {
         self.write_tombstones(tombstones, Vec::new());
     }
 
-    fn has_expired(&self, key: &OffsetKey) -> bool {
+    fn has_expired(&self, key: &OffsetKey, retention_ms: i64) -> bool {
         let OffsetKey { group_id, topic, partition } = key;
         let Some(offset) = self.offsets.latest(group_id, topic, *partition) else { return false };
         let committed_ms = offset.commit_timestamp_ms;
@@ -124,7 +130,7 @@ impl Coordinator {
             None => retention_start_ms(&self.groups[group_id], topic, committed_ms),
         };
         start_ms.is_some_and(|start_ms| {
-            let by_retention = start_ms.saturating_add(self.context.config.offsets_retention_ms);
+            let by_retention = start_ms.saturating_add(retention_ms);
             self.context.wall_ms >= offset.expire_timestamp_ms.unwrap_or(by_retention)
         })
     }

@@ -1,8 +1,8 @@
 //! The log start offset, and how much of it followers must adopt.
 //!
-//! A DeleteRecords request *orders* a deletion, and every replica applies it. Any other deletion is
-//! one replica's opinion: its clock or its disk may be wrong. A follower adopts that only if its own
-//! retention agrees.
+//! A leader *orders* a deletion for DeleteRecords, or when the replicas agree that records have
+//! expired. Every replica applies it. Any other deletion is one replica's opinion: its clock or its
+//! disk may be wrong. A follower adopts that only if its own retention agrees.
 //!
 //! `log-start-offset-checkpoint` is written only periodically. After a crash, a later log start
 //! offset is recovered from the first leader epoch, which moves with every deletion.
@@ -18,7 +18,7 @@ use crate::removal::{RemovalExtent, RemovalPermit, RemovalReason};
 use crate::segment::{IntegrityScanner, ScanItem};
 
 impl Log {
-    /// The part of the log start offset that DeleteRecords has ordered.
+    /// The part of the log start offset that a leader has ordered.
     pub fn ordered_start_offset(&self) -> i64 {
         self.ordered_deletion.offset()
     }
@@ -58,17 +58,6 @@ impl Log {
         Ok(self.config.delete
             && (self.exceeds_retention_bytes_without(offset)?
                 || self.exceeds_retention_ms_below(offset, now_ms)?))
-    }
-
-    /// Whether the offsets that this log lacks below `end_offset` probably exceed `retention.bytes`.
-    /// Their size is estimated from this log's records, so half of the limit is enough.
-    pub fn is_exceeded_by_missing_records(&self, end_offset: i64) -> bool {
-        let bytes: i128 = self.segments.iter().map(|it| i128::from(it.size)).sum();
-        let stored = i128::from(self.log_end_offset - self.segments[0].base_offset);
-        let missing = i128::from(end_offset) - i128::from(self.log_end_offset);
-        self.config.delete
-            && self.config.retention_bytes >= 0
-            && 2 * bytes * missing >= i128::from(self.config.retention_bytes) * stored
     }
 
     fn exceeds_retention_bytes_without(&self, offset: i64) -> Result<bool, StorageError> {

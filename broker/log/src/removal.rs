@@ -90,7 +90,7 @@ impl fmt::Display for RemovalReason {
             Self::DeleteRecords => "DeleteRecords request",
             Self::Rewritten => "the coordinator has rewritten its state",
             Self::LeaderLogStart => "the leader's log start offset moved",
-            Self::DeletedOnlyByLeader => "the leader has deleted them; kept as a stray",
+            Self::DeletedOnlyByLeader => "the leader has deleted them; kept as a retired log",
             Self::Tiered => "the tier has them",
             Self::TierStart => "deleted from the tier",
             Self::DisplacedByTier => "the log does not continue the tier; kept as a stray",

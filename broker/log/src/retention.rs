@@ -59,6 +59,35 @@ impl Log {
         self.delete_segments(reasons, now_ms)
     }
 
+    /// Whether [`Self::delete_segments_below_start`] has something to delete.
+    pub fn has_segment_below_start(&self) -> bool {
+        self.segments[0].size > 0 && self.segment_end_offset(0) <= self.log_start_offset
+    }
+
+    pub fn delete_segments_below_start(
+        &mut self,
+        now_ms: i64,
+    ) -> Result<RetentionResult, StorageError> {
+        let reasons = self.deletion_reasons(Limits::NONE, now_ms, self.log_start_offset)?;
+        self.delete_segments(reasons, now_ms)
+    }
+
+    /// The offset below which whole segments have expired, and the one for `retention.bytes` alone.
+    /// Records above the high watermark may yet be truncated, so they do not count toward that size.
+    pub fn expired_offsets(
+        &self,
+        now_ms: i64,
+        high_watermark: i64,
+    ) -> Result<(i64, i64), StorageError> {
+        let mut limits = self.config.retention();
+        if limits.bytes >= 0 {
+            let uncommitted = self.bytes_from(high_watermark)?;
+            limits.bytes = limits.bytes.saturating_add_unsigned(uncommitted);
+        }
+        let by_size = self.offset_beyond(Limits { ms: -1, ..limits }, now_ms, high_watermark)?;
+        Ok((self.offset_beyond(limits, now_ms, high_watermark)?, by_size))
+    }
+
     /// Takes the place of [`Self::delete_old_segments`] if the records below `tiered_end` are in a
     /// tier. It deletes only those, by the limits of the `local` retention.
     pub fn delete_tiered_segments(

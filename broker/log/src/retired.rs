@@ -82,7 +82,10 @@ impl Log {
             self.epoch_of(offset).filter(|_| is_known).map_or("null".into(), |it| it.to_string())
         };
         let committed = match reason {
-            RemovalReason::DeletedOnlyByLeader | RemovalReason::DisplacedByTier => {
+            RemovalReason::DeletedOnlyByLeader => {
+                format!(r#""committed_from":{},"is_left_behind":true,"#, self.log_start_offset)
+            }
+            RemovalReason::DisplacedByTier => {
                 format!(r#""committed_from":{},"#, self.log_start_offset)
             }
             RemovalReason::Diverged => r#""was_uncommitted":true,"#.into(),

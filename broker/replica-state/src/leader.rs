@@ -260,6 +260,17 @@ impl Leader {
         std::mem::replace(&mut follower.log_start_offset, log_start_offset) != log_start_offset
     }
 
+    /// The log start offset in each follower's last fetch, or -1.
+    pub fn follower_log_starts(&self) -> impl Iterator<Item = (BrokerId, i64)> {
+        self.followers.iter().map(|(id, it)| (*id, it.log_start_offset))
+    }
+
+    /// Whether no follower that can be elected has records below `offset`.
+    pub fn have_electable_followers_deleted_below(&self, offset: i64) -> bool {
+        let electable = self.isr.iter().chain(self.pending.iter().flatten()).chain(&self.elr);
+        electable.filter_map(|id| self.followers.get(id)).all(|it| it.log_start_offset >= offset)
+    }
+
     /// The follower in the ISR whose log starts last, and its log start offset.
     pub fn latest_log_start(&self) -> Option<(BrokerId, i64)> {
         let in_sync = self.followers.iter().filter(|(id, _)| self.is_in_isr(**id));

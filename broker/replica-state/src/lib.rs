@@ -14,6 +14,7 @@
 //!
 //! A [`Session`] holds the partitions of one fetch session, and the order in which they are served.
 
+mod expiry;
 mod fetch_session;
 mod fetch_session_cache;
 mod leader;
@@ -24,6 +25,7 @@ mod retirement;
 mod truncation;
 mod waiting;
 
+pub use expiry::{Opinion, agree};
 pub use fetch_session::{
     FollowerLogStart, PartitionFetchParams, ReadOutcome, Session, SessionPartition,
 };

@@ -49,7 +49,7 @@ impl RetiredRecords {
     }
 
     /// The offsets that a replica lacks whose log starts at `log_start`, without those below
-    /// `ordered_start`, which DeleteRecords has deleted. It is a copy only if they have expired.
+    /// `ordered_start`, whose deletion a leader has ordered. It is a copy only if they have expired.
     pub fn lacked_by(&self, log_start: i64, ordered_start: i64) -> Range<i64> {
         self.offsets.start.max(ordered_start)..self.offsets.end.min(log_start)
     }

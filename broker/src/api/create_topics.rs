@@ -10,6 +10,7 @@ use kafka::messages::create_topics::{
 };
 use kafka::{ErrorCode, Str};
 use metadata::control::{CreateTopic, default_replication_factor, enables_tiering};
+use metadata::deletion_defaults::broker_settings;
 use metadata::{BrokerId, Command, Record, Uuid};
 
 use super::RequestContext;
@@ -17,7 +18,6 @@ use super::error::ApiError;
 use super::forward::{forward, request_timeout};
 use super::tier::check_may_enable;
 use super::topic_defaults::{fill_in_broker_defaults, with_replication_defaults};
-use crate::replica::dynamic_settings;
 
 /// The name of Kafka's metadata log, which clients may not create as a topic.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
@@ -52,7 +52,7 @@ pub(super) async fn create_topics(
         Err(error) => vec![Err(error.into()); submitted.len()],
     };
     let image = context.broker.image();
-    let settings = dynamic_settings(&context.broker.settings, &image, context.broker.options.id);
+    let settings = broker_settings(&context.broker.settings, &image, context.broker.options.id);
     let settings = with_replication_defaults(&settings, default_replication_factor(&image));
     for (command, outcome) in submitted.iter().zip(outcomes) {
         if let Ok(records) = &outcome {

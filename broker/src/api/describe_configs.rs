@@ -9,14 +9,14 @@ use kafka::messages::describe_configs::{
     DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use kafka::{ErrorCode, Str};
-use metadata::control::{MIN_ISR_SOURCES, default_replication_factor};
+use metadata::control::{default_replication_factor, is_internal_config};
+use metadata::deletion_defaults::broker_settings;
 use metadata::{ClusterImage, ConfigResource};
 
 use super::config_resource::{ResourceType, resolve_resource};
 use super::error::{ApiError, error_fields};
 use super::topic_defaults::with_replication_defaults;
 use super::{RequestContext, loggers};
-use crate::replica::dynamic_settings;
 
 /// The limit on config entries in one response. This many take about 100 MB.
 const ENTRIES_MAX: usize = 500_000;
@@ -46,7 +46,7 @@ pub(super) async fn describe_configs(
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let image = context.broker.image();
-    let settings = dynamic_settings(&context.broker.settings, &image, context.broker.options.id);
+    let settings = broker_settings(&context.broker.settings, &image, context.broker.options.id);
     let mut remaining = ENTRIES_MAX;
     let results = request
         .resources
@@ -142,7 +142,7 @@ fn describe_resource(
 
 fn cluster_default_entries(own: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
     let source = Source::DynamicDefault.wire_id();
-    let shown = own.iter().filter(|(name, _)| *name != MIN_ISR_SOURCES);
+    let shown = own.iter().filter(|(name, _)| !is_internal_config(name));
     let entries = shown.map(|(name, value)| match config::known_key(name) {
         Some(key) => explicit_entry(name, key, Some(value), source),
         None => sensitive_entry(name, source),
@@ -173,7 +173,7 @@ fn unknown_key_entries(image: &ClusterImage, own: &BTreeMap<String, String>) -> 
     let own = own.keys().map(|name| (name, Source::DynamicBroker));
     let all = own.chain(cluster_wide.map(|name| (name, Source::DynamicDefault)));
     let unknown =
-        all.filter(|(name, _)| *name != MIN_ISR_SOURCES && config::server_key(name).is_none());
+        all.filter(|(name, _)| !is_internal_config(name) && config::server_key(name).is_none());
     unknown.map(|(name, source)| sensitive_entry(name, source.wire_id())).collect()
 }
 

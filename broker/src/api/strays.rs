@@ -17,7 +17,7 @@ use super::error::ApiError;
 use super::forward::forward;
 use crate::clock::now_ms;
 use crate::condition_source;
-use crate::replica::{StrayCommandError, StrayCommands, verify};
+use crate::replica::{StrayCommandError, StrayCommands, verify, vote};
 
 const TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -26,6 +26,9 @@ pub(super) async fn strays(context: RequestContext, request: StraysRequest) -> S
     match request {
         StraysRequest::Verify(request) if context.caller.authenticated_broker_id().is_some() => {
             response.verdict = Some(verify(&context.broker.replicas, request).await);
+        }
+        StraysRequest::Expire(proposals) if context.caller.authenticated_broker_id().is_some() => {
+            response.votes = vote(context.broker.replicas.clone(), proposals).await;
         }
         request => match handle(&context, request).await {
             Ok(report) => response.report = report,
@@ -48,7 +51,9 @@ async fn handle(
             let image = context.broker.image();
             return run_blocking(context, move |it| Ok(it.report(&image))).await;
         }
-        StraysRequest::Verify(_) => return Err(ErrorCode::ClusterAuthorizationFailed.into()),
+        StraysRequest::Verify(_) | StraysRequest::Expire(_) => {
+            return Err(ErrorCode::ClusterAuthorizationFailed.into());
+        }
         StraysRequest::Status => return status_report(context).await,
         StraysRequest::Delete(stray) => {
             if !context.broker.settings.get(setting!("delete.topic.enable")) {
@@ -111,10 +116,9 @@ async fn status_report(context: &RequestContext) -> Result<BrokerStorageReport, 
             report.read_only = read_only.map(|it| it.id.to_string()).collect();
         }
         report.conditions = condition_source::check(&broker);
-        // The messages of this kind contain the values of settings.
-        report
-            .conditions
-            .retain(|it| can_describe_configs || it.name != kinds::SETTING_OVERRIDDEN.name);
+        // The messages of these kinds contain the values of settings.
+        let has_values = [kinds::SETTING_OVERRIDDEN.name, kinds::SETTINGS_DIFFER.name];
+        report.conditions.retain(|it| can_describe_configs || !has_values.contains(&&*it.name));
         Ok(report)
     })
     .await

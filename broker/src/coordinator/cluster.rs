@@ -36,6 +36,10 @@ impl ClusterMetadataView for ImageView<'_> {
         })
     }
 
+    fn retention_limit(&self, key: &'static str) -> Option<i64> {
+        metadata::deletion_defaults::static_limit(self.0, key)
+    }
+
     fn is_expiration_paused(&self) -> bool {
         metadata::backup::is_expiration_paused(self.0)
     }

@@ -19,6 +19,8 @@ struct RetiredPart {
     /// Set if the records from this offset on are committed, and the leader has deleted them.
     committed_from: Option<i64>,
     #[serde(default)]
+    is_left_behind: bool,
+    #[serde(default)]
     was_uncommitted: bool,
     end_offset: i64,
     last_epoch: Option<i32>,
@@ -45,6 +47,9 @@ pub struct StrayEntry {
     /// election that did not wait for this broker may have given up committed records.
     #[serde(default)]
     pub was_uncommitted: bool,
+    /// Whether these are all records of a follower whose log ended below its leader's first offset.
+    #[serde(default)]
+    pub is_left_behind: bool,
     /// Whether the last comparison has shown that the partition does not have these records.
     #[serde(skip)]
     pub is_spare: bool,
@@ -87,6 +92,7 @@ impl StrayEntry {
             retired_ms: Some(now_ms()),
             is_expected: false,
             was_uncommitted: false,
+            is_left_behind: false,
             is_spare: false,
             last_header: None,
             recovery_point,
@@ -144,7 +150,8 @@ impl StrayEntry {
             let end_offset = entry.stray.end_offset;
             entry.stray.start_offset = start_offset.max(entry.stray.start_offset).min(end_offset);
             (entry.stray.high_watermark, entry.recovery_point) = (end_offset, end_offset);
-            entry.is_expected = false;
+            entry.is_left_behind = part.is_some_and(|it| it.is_left_behind);
+            entry.is_expected = entry.is_left_behind;
         }
         Some(entry)
     }

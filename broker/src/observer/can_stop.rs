@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use config::TopicSettings;
 use metadata::can_stop::Redundancy;
+use metadata::deletion_defaults::broker_settings;
 use metadata::{ConfigResource, MinIsr};
 
 use crate::broker::Broker;
-use crate::replica::dynamic_settings;
 
 pub(super) fn check(broker: &Broker, allow_downtime: bool) -> Result<(), String> {
     if !broker.membership.has_active_lease() {
         return Err("this broker has no session with an active controller".into());
     }
     let (image, me) = (broker.image(), broker.options.id);
-    let settings = dynamic_settings(&broker.settings, &image, me);
+    let settings = broker_settings(&broker.settings, &image, me);
     let (mut min_isr, none) = (BTreeMap::new(), BTreeMap::new());
     let blocker = image.partitions_on(me).filter(|it| it.isr.contains(&me)).find_map(|partition| {
         let required = *min_isr.entry(&partition.id.topic).or_insert_with(|| {

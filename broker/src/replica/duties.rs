@@ -26,9 +26,11 @@ pub(super) enum Duty {
     MaintainTier,
     /// Its log has yet to name its tier, or it leads and must verify that tier.
     SettleTier,
+    /// It leads, and the metadata lacks its log start offset.
+    RecordLogStart,
 }
 
-const DUTIES: usize = 6;
+const DUTIES: usize = 7;
 
 /// The duties of one replica.
 #[derive(Default)]
@@ -68,6 +70,7 @@ impl DutyQueues {
             Duty::ReportEarlierStart,
             Duty::MaintainTier,
             Duty::SettleTier,
+            Duty::RecordLogStart,
         ];
         all.into_iter()
             .filter(|it| partition.has_duty(*it))

@@ -7,7 +7,7 @@
 //! |---|---|---|---|
 //! | Request | `HighWatermark` | The follower's compacted offset | `i64::MAX` |
 //! | Request | `LogStartOffset` | -2 - N: the follower's log starts at N, and hides records | N |
-//! | Response | `LastStableOffset` | -2 - N: DeleteRecords has ordered only the deletion below N | -1 or more |
+//! | Response | `LastStableOffset` | -2 - N: only the deletion below N is ordered | -1 or more |
 //! | Response | `SnapshotId.EndOffset` | How far all replicas, or a repair's copy, are compacted | -1 |
 //! | Response | `AbortedTransactions` | One entry of producer -1, with the sender's purged offset | None |
 //! | Response | `CurrentLeader`, without an error | The follower has the leader's whole log | Epoch -1 |
@@ -48,7 +48,7 @@ impl FollowerFields {
 /// What a leader, or the source of a repair, tells another broker about a partition.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LeaderFields {
-    /// The part of the log start offset that DeleteRecords has ordered. `None` if that is all of it.
+    /// The part of the log start offset that was ordered. `None` if that is all of it.
     pub ordered_offset: Option<i64>,
     /// A follower may remove tombstones and transaction markers only below this offset.
     pub compacted_offset: Option<i64>,

@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use config::setting;
 use kafka::PartitionId;
+use metadata::deletion_defaults::broker_settings;
 use metadata::{ClusterImage, Command, ConfigResource};
 use replica_state::FollowerHalt;
 use strays::HaltedFollower;
 use tokio::sync::Notify;
 use util::locks;
 
-use super::{Partition, ReplicaError, ReplicaManager, dynamic_settings};
+use super::{Partition, ReplicaError, ReplicaManager};
 use crate::control::{Membership, Requester};
 use crate::logs::{LogManager, StrayError};
 
@@ -170,7 +171,7 @@ async fn request_comparisons(replicas: &ReplicaManager, membership: &Membership)
 fn resume_or_report_halted(replicas: &ReplicaManager, image: &ClusterImage) -> bool {
     let (halts, options) = (replicas.halted_followers(), replicas.options());
     let by_default =
-        dynamic_settings(&options.settings, image, options.me).get(setting!(UNCLEAN_ELECTION));
+        broker_settings(&options.settings, image, options.me).get(setting!(UNCLEAN_ELECTION));
     let mut succeeded = true;
     for partition in halts.prune_and_list_halted() {
         let configs = image.configs.get(&ConfigResource::Topic(partition.id.topic.clone()));

@@ -14,7 +14,8 @@
 //!                      isr ----------+  proposes ISR changes to the controller
 //!                      flusher ------+  syncs the logs of each log directory in rounds
 //!                      stalls -------+  syncs when a peer stops responding
-//!                      maintenance --+  retention, checkpoints, syncs that are due by time
+//!                      maintenance --+  checkpoints, syncs that are due by time
+//!                      retention ----+  agrees with the followers on what has expired
 //!                      cleaner ------+  compaction
 //!                      scrubber -----+  searches all logs for corrupt batches
 //!                      repair -------+  replaces them with other replicas' copies
@@ -48,6 +49,7 @@ mod plan;
 mod repair;
 mod replicas;
 mod restoring;
+mod retention;
 mod retired;
 mod scrubber;
 mod space;
@@ -80,6 +82,8 @@ pub use partition::{
 pub use repair::{ANY_REPLICA, Repairer, read_intact_batches};
 pub use replicas::{LeadershipChange, ReplicaManager, ReplicaManagerOptions};
 pub use restoring::{StrayCommandError, StrayCommands};
+pub(crate) use retention::collect_votes;
+pub use retention::{Retention, vote};
 pub use retired::{RetiredLogCleaner, verify};
 pub use scrubber::Scrubber;
 pub use space::SpaceMonitor;
@@ -87,5 +91,5 @@ pub use stalls::StallMonitor;
 pub use states::StateReporter;
 pub use storage_conditions::list_storage_conditions;
 pub use throttles::Throttles;
-pub(crate) use topic_config::{dynamic_settings, uploading_topics};
+pub(crate) use topic_config::uploading_topics;
 pub use waiting::{ProduceCompletion, ReaderSignal};

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kafka::PartitionId;
-use metadata::{BrokerId, ClusterImage, ConfigResource, Record, Topic, TopicPartition};
+use metadata::{
+    BrokerId, ClusterImage, ConfigResource, Record, Topic, TopicPartition, deletion_defaults,
+};
 
 use super::hosted::OfflineReplica;
 
@@ -70,7 +72,7 @@ struct MetadataChanges {
 }
 
 impl MetadataChanges {
-    fn of(image: &ClusterImage, records: &[Record], me: BrokerId) -> Self {
+    fn of(image: &ClusterImage, records: &[Record]) -> Self {
         let mut changes = Self::default();
         for record in records {
             match record {
@@ -85,6 +87,10 @@ impl MetadataChanges {
                     changes.reconfigured_topics.insert(name.clone());
                     changes.removed_topics.push(name.clone());
                 }
+                Record::BrokerRemoved(_) => changes.is_broker_reconfigured = true,
+                Record::Broker(_) => {
+                    changes.is_broker_reconfigured |= deletion_defaults::depend_on_brokers(image);
+                }
                 Record::Mirror(mirror) => {
                     changes.reconfigured_topics.insert(mirror.topic.clone());
                 }
@@ -94,8 +100,10 @@ impl MetadataChanges {
                     ConfigResource::Topic(name) => {
                         changes.reconfigured_topics.insert(name.clone());
                     }
-                    ConfigResource::BrokerDefault => changes.is_broker_reconfigured = true,
-                    ConfigResource::Broker(id) => changes.is_broker_reconfigured |= *id == me,
+                    // The retention of another broker counts too.
+                    ConfigResource::BrokerDefault | ConfigResource::Broker(_) => {
+                        changes.is_broker_reconfigured = true;
+                    }
                     _ => {}
                 },
                 _ => {}
@@ -124,7 +132,7 @@ pub(super) fn plan_metadata_update<'a>(
         tiers,
         reconfigured_topics,
         is_broker_reconfigured,
-    } = MetadataChanges::of(image, records, me);
+    } = MetadataChanges::of(image, records);
     let mut gone_offline = Vec::new();
     for OfflineReplica { key, id, is_deferred } in offline {
         if !is_assigned(key, &id.topic) {

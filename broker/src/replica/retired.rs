@@ -163,15 +163,19 @@ impl RetiredLogCleaner {
         let stray = &entry.stray;
         let key = (stray.topic_id.unwrap_or_default(), stray.partition);
         let proven = self.replicas.logs().disposer().last_unclean_election_epoch(key);
+        let is_all_deleted = stray.reason == StrayReason::Unassigned
+            && (1..=stray.high_watermark).contains(&stray.end_offset);
+        // A torn write has no known end.
+        let is_torn = stray.last_epoch.is_none() && !is_all_deleted;
         RetiredRecords {
-            // A torn write has no known end.
-            offsets: stray.start_offset..stray.end_offset.max(stray.start_offset + 1),
+            offsets: stray.start_offset
+                ..stray.end_offset.max(stray.start_offset + i64::from(is_torn)),
             high_watermark: stray.high_watermark,
             retired_ms: entry.retired_ms,
             is_expected: entry.is_expected,
             missed_unclean_election: stray.last_epoch.is_some()
                 && stray.last_epoch < proven.max(partition.unclean_epoch()),
-            is_whole_log: stray.reason != StrayReason::Truncated,
+            is_whole_log: stray.reason != StrayReason::Truncated || entry.is_left_behind,
         }
     }
 
@@ -191,11 +195,12 @@ impl RetiredLogCleaner {
         (has_bucket && tier.is_verified_in(partition.leader_epoch)).then_some(tier.end_offset)
     }
 
-    /// The offset below which the partition no longer has a place for a truncated tail.
+    /// The partition's log start offset. For a truncated tail, that of this broker's replica counts too.
     fn deleted_below(&self, entry: &StrayEntry, partition: &metadata::Partition) -> i64 {
         let key = (entry.stray.topic_id.unwrap_or_default(), entry.stray.partition);
         let own = self.replicas.get(key).and_then(|it| it.offsets().ok());
-        let own = own.filter(|_| entry.stray.reason == StrayReason::Truncated);
+        let own =
+            own.filter(|_| entry.stray.reason == StrayReason::Truncated && !entry.is_left_behind);
         partition.states.log.deleted_below.max(own.map_or(0, |it| it.log_start_offset))
     }
 

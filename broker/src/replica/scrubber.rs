@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use config::{Settings, setting};
 use metadata::BrokerId;
+use metadata::deletion_defaults::broker_settings;
 use mutants::RecoveryPath;
 use partition_log::StorageError;
 use tokio::time::{Instant, sleep};
 
-use super::{Partition, ReplicaManager, dynamic_settings};
+use super::{Partition, ReplicaManager};
 use crate::blocking;
 use crate::control::ImagePublisher;
 use crate::metrics::Metrics;
@@ -63,7 +64,7 @@ impl Scrubber {
     }
 
     fn options(&self) -> Options {
-        let settings = dynamic_settings(&self.settings, &self.images.load(), self.me);
+        let settings = broker_settings(&self.settings, &self.images.load(), self.me);
         let interval_ms = settings.get(setting!("janus.log.scrub.interval.ms")).unsigned_abs();
         Options {
             bytes_per_second: settings

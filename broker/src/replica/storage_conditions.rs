@@ -36,6 +36,9 @@ pub fn list_storage_conditions(replicas: &ReplicaManager, list: &mut ConditionLi
             list.add(kinds::REPLICA_LACKS_RECORDS, message);
         }
     }
+    for message in replicas.disks().held_back_retention() {
+        list.add(kinds::RETENTION_HELD_BACK, message);
+    }
     for partition in replicas.needing_repair() {
         for range in partition.corrupt_ranges() {
             list.add(kinds::CORRUPT_DATA, format_args!("file {range}"));

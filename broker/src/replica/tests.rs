@@ -633,7 +633,7 @@ async fn a_follower_keeps_what_only_its_leader_has_deleted_and_serves_it_as_the_
         let root = tempdir().unwrap();
         let mut broker = follower_of_emptied_leader(root.path(), ordered).await;
         let partition = broker.partition();
-        let deleted = partition.enforce_retention(crate::clock::now_ms()).unwrap().unwrap();
+        let deleted = partition.enforce_retention(crate::clock::now_ms(), false).unwrap().unwrap();
         assert_eq!(deleted.segments, usize::from(ordered == 10));
 
         let leading = metadata::Partition { leader: Some(1), ..partition_state(&[1, 2], 1) };
@@ -648,7 +648,7 @@ async fn a_follower_frees_its_space_when_its_own_retention_agrees() {
     let root = tempdir().unwrap();
     let partition = follower_of_emptied_leader(root.path(), 0).await.partition();
     let in_eight_days = crate::clock::now_ms() + 8 * 24 * 60 * 60 * 1000;
-    assert_eq!(partition.enforce_retention(in_eight_days).unwrap().unwrap().segments, 1);
+    assert_eq!(partition.enforce_retention(in_eight_days, false).unwrap().unwrap().segments, 1);
     assert_eq!(partition.metrics_snapshot().unwrap().size_bytes, 0);
 }
 

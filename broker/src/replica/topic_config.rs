@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use config::{CompressionType, DynamicSettings, Settings, TieringSettings, TopicSettings, setting};
 use metadata::control::enables_tiering;
+use metadata::deletion_defaults::broker_settings;
 use metadata::{BrokerId, ClusterImage, ConfigResource, MinIsr, MirrorState, Topic};
 use partition_log::LogConfig;
 use records::Codec;
@@ -18,28 +19,13 @@ pub(super) struct TopicConfig {
     pub(super) tiering: TieringSettings,
 }
 
-/// This broker's settings with the cluster's dynamic defaults and its own dynamic values.
-pub(crate) fn dynamic_settings(
-    settings: &Settings,
-    image: &ClusterImage,
-    me: BrokerId,
-) -> DynamicSettings {
-    let values =
-        |resource| image.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
-    let defaults = values(ConfigResource::BrokerDefault);
-    let mut own = values(ConfigResource::Broker(me));
-    // All leaders must apply the value that the controller publishes, which counts this one.
-    own.remove("min.insync.replicas");
-    settings.with_dynamic(&defaults, &own)
-}
-
 /// The topics whose leaders are to upload their records to the bucket.
 pub(crate) fn uploading_topics<'a>(
     settings: &Settings,
     image: &'a ClusterImage,
     me: BrokerId,
 ) -> impl Iterator<Item = &'a Arc<Topic>> {
-    let settings = dynamic_settings(settings, image, me);
+    let settings = broker_settings(settings, image, me);
     image.configs.iter().filter_map(move |(resource, values)| match resource {
         ConfigResource::Topic(name) if enables_tiering(values) => {
             image.topics.get(name).filter(|_| resolve(&settings, image, name).tiering.uploads)
@@ -58,7 +44,7 @@ pub(super) struct TopicConfigs<'a> {
 impl<'a> TopicConfigs<'a> {
     /// Creates an empty cache. `settings` are the static settings of broker `me`.
     pub(super) fn new(settings: &Settings, image: &'a ClusterImage, me: BrokerId) -> Self {
-        let settings = dynamic_settings(settings, image, me);
+        let settings = broker_settings(settings, image, me);
         Self { image, settings, resolved: BTreeMap::new() }
     }
 
@@ -95,7 +81,7 @@ fn resolve(broker: &DynamicSettings, image: &ClusterImage, topic: &str) -> Topic
         max_decompressed_message_bytes: topic.max_decompressed_message_bytes as u32,
         // A mirror deletes only what its source has deleted.
         delete: topic.delete && mirror.is_none_or(MirrorState::is_promoted),
-        // The controller does not know a default in this broker's file.
+        // The controller does not reject a default that comes from the brokers' files.
         compact: topic.compact && !overrides.is_some_and(|it| enables_tiering(it)),
         delete_retention_ms: topic.delete_retention_ms,
         min_compaction_lag_ms: topic.min_compaction_lag_ms,

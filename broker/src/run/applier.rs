@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
+use metadata::deletion_defaults::broker_settings;
 use metadata::{ClusterImage, Record};
 use recorder::{Event, MetadataPosition};
 use tokio::sync::mpsc;
@@ -12,7 +13,7 @@ use super::usage::FencingObserver;
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
 use crate::control::{MetadataCheckpoint, MetadataUpdate};
-use crate::replica::{RetiredLogCleaner, dynamic_settings, monitor_halted_followers};
+use crate::replica::{RetiredLogCleaner, monitor_halted_followers};
 use crate::sizing;
 
 pub(super) struct MetadataApplier {
@@ -50,7 +51,7 @@ impl MetadataApplier {
                 tracing::warn!("{warning}");
             }
             if first || update.records.iter().any(|it| matches!(it, Record::Config(_))) {
-                let dynamic = dynamic_settings(settings, image, settings.node_id());
+                let dynamic = broker_settings(settings, image, settings.node_id());
                 self.broker.tiers.configure(&dynamic);
                 let sizes = sizing::format_threads_and_budgets(&dynamic);
                 if sizes != logged_sizes {

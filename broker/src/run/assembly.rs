@@ -31,7 +31,7 @@ use crate::pushed_metrics::PushedMetrics;
 use crate::replica::{
     Cleaner, FetchSessions, FetcherOptions, FollowerFetchTimes, IsrManager, IsrOptions,
     LeaderSizeFetcher, LeadershipChange, Maintenance, MaintenanceOptions, Repairer, ReplicaManager,
-    ReplicaManagerOptions, Scrubber, StallMonitor,
+    ReplicaManagerOptions, Retention, Scrubber, StallMonitor,
 };
 use crate::self_fencing::SelfFencing;
 use crate::share::{self, ShareCoordinator, ShareDelivery, StateClient};
@@ -48,6 +48,7 @@ pub(super) struct BrokerComponents {
     pub(super) isr_changes: IsrManager,
     pub(super) copy_sizes: LeaderSizeFetcher,
     pub(super) maintenance: Maintenance,
+    pub(super) retention: Retention,
     pub(super) cleaner: Cleaner,
     pub(super) repairer: Repairer,
     pub(super) scrubber: Scrubber,
@@ -188,6 +189,7 @@ pub(super) fn assemble(
         cluster_id: cluster_id.clone(),
         membership: membership.clone(),
         replicas: replicas.clone(),
+        contacts: contacts.clone(),
     });
     let fetch_sessions =
         settings.get(setting!("max.incremental.fetch.session.cache.slots")).max(1) as usize;
@@ -275,13 +277,15 @@ pub(super) fn assemble(
                     settings,
                     setting!("replica.high.watermark.checkpoint.interval.ms"),
                 )),
-                retention_interval: interval_setting(
-                    settings,
-                    setting!("log.retention.check.interval.ms"),
-                ),
                 rest_ms: settings.get(setting!("janus.log.rest.ms")),
             },
             replicas: broker.replicas.clone(),
+        },
+        retention: Retention {
+            interval: interval_setting(settings, setting!("log.retention.check.interval.ms")),
+            replicas: broker.replicas.clone(),
+            membership: broker.membership.clone(),
+            contacts: broker.contacts.clone(),
         },
         cleaner: Cleaner::new(
             broker.settings.clone(),

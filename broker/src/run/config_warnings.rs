@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use config::Settings;
-use metadata::control::MIN_ISR_SOURCES;
+use metadata::control::is_internal_config;
+use metadata::deletion_defaults::broker_settings;
 use metadata::{ClusterImage, ConfigResource, Record};
-
-use crate::replica::dynamic_settings;
 
 #[derive(Default)]
 pub(super) struct ConfigWarnings {
@@ -52,11 +51,11 @@ impl ConfigWarnings {
         }
         if affects_brokers {
             let mut current =
-                dynamic_settings(settings, image, settings.node_id()).dynamic_warnings();
+                broker_settings(settings, image, settings.node_id()).dynamic_warnings();
             let own = [ConfigResource::BrokerDefault, ConfigResource::Broker(settings.node_id())];
             let names = own.iter().filter_map(|it| image.configs.get(it)).flat_map(|it| it.keys());
             let unknown =
-                names.filter(|it| *it != MIN_ISR_SOURCES && config::known_key(it).is_none());
+                names.filter(|it| !is_internal_config(it) && config::known_key(it).is_none());
             current.extend(
                 unknown.map(|it| format!("dynamic configuration: ignoring the unknown key {it:?}")),
             );

@@ -151,6 +151,7 @@ pub async fn run(
     // unlocked, however this function returns.
     let mut log_tasks = JoinSet::new();
     log_tasks.spawn(assembly.maintenance.run());
+    log_tasks.spawn(assembly.retention.run());
     log_tasks.spawn(assembly.cleaner.run());
     log_tasks.spawn(assembly.repairer.run());
     log_tasks.spawn(assembly.scrubber.run());

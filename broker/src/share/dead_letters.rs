@@ -14,6 +14,7 @@ use kafka::messages::produce::{PartitionProduceData, TopicProduceData};
 use kafka::messages::{ProduceRequest, ProduceResponse};
 use kafka::{Chunks, ErrorCode};
 use metadata::control::CreateTopic;
+use metadata::deletion_defaults::broker_settings;
 use metadata::features::SHARE_VERSION;
 use metadata::{
     BrokerId, ClusterImage, Command, ConfigResource, ControlError, TopicPartition, Uuid,
@@ -31,7 +32,7 @@ use crate::clock::now_ms;
 use crate::control::Requester;
 use crate::limits::DECOMPRESSED_BYTES;
 use crate::peer_channel::BatchedRequest;
-use crate::replica::{ReplicaError, dynamic_settings};
+use crate::replica::ReplicaError;
 
 const HEADER_PREFIX: &str = "__dlq.errors.";
 /// Marks a letter whose record was deleted before it could be copied.
@@ -89,7 +90,7 @@ pub(super) fn check_topic_name(
     name: &str,
 ) -> Result<(), DeadLetterTopicError> {
     let image = services.image();
-    let settings = dynamic_settings(&services.settings, &image, services.settings.node_id());
+    let settings = broker_settings(&services.settings, &image, services.settings.node_id());
     let prefix = settings.get(setting!("errors.deadletterqueue.topic.name.prefix"));
     if !supports_dead_letters(&image) {
         Err(DeadLetterTopicError::Disabled)
@@ -266,7 +267,7 @@ async fn destination(
     name: &str,
 ) -> Result<Destination, LetterError> {
     let services = &led.services;
-    let settings = dynamic_settings(&services.settings, image, services.settings.node_id());
+    let settings = broker_settings(&services.settings, image, services.settings.node_id());
     check_topic_name(services, name)?;
     let Some(topic) = image.topics.get(name) else {
         if settings.get(setting!("errors.deadletterqueue.auto.create.topics.enable")) {

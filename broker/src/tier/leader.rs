@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use metadata::control::{PartitionLeader, TierCommand};
 use metadata::{ManifestSummary, Tier};
+use mutants::Mutant;
+use partition_log::Limits;
 use tier_state::{Action, Manifest, Policy};
 use tokio::time::sleep;
 
@@ -14,7 +16,7 @@ use super::services::{Services, TaskError};
 use crate::blocking;
 use crate::clock::now_ms;
 use crate::control::SubmitError;
-use crate::replica::{LedTier, Partition};
+use crate::replica::{LedTier, Partition, collect_votes};
 
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -63,6 +65,35 @@ impl<'a> Leader<'a> {
             object_bytes: self.services.store().map_or(u64::MAX, |it| it.object_bytes as u64),
             upload_interval_ms: self.services.limits().upload_interval_ms,
         }
+    }
+
+    /// This leader with only the retention that its followers agree to.
+    pub(super) async fn with_agreed_retention(&self) -> Result<Self, TaskError> {
+        let Self { services, partition, trusted_ms, .. } = *self;
+        let mut led = self.led.clone();
+        if mutants::active(Mutant::TrustLeaderClock) || mutants::active(Mutant::ExpireAlone) {
+            return Ok(Self { services, partition, led, trusted_ms });
+        }
+        let inspected = partition.clone();
+        let expired = blocking::run(move || inspected.expired_at(trusted_ms)).await;
+        let expired = expired.ok().flatten().ok_or(TaskError::Superseded)??;
+        let (replicas, image) = (&services.replicas, services.image());
+        let ballots = collect_votes(replicas, &services.contacts, &image, &[&expired]).await;
+        let (ballot, Limits { ms, bytes }) = (&ballots[0], led.retention);
+        led.log.expired_offset = led.log.expired_offset.min(ballot.agreed_offset(&expired));
+        if ms >= 0 {
+            let kept_ms = ballot.agree((trusted_ms.saturating_sub(ms), i64::MIN), |_, vote| {
+                vote.and_then(|it| it.oldest_kept_ms).unwrap_or(i64::MIN)
+            });
+            led.retention.ms = trusted_ms.saturating_sub(kept_ms);
+        }
+        if bytes >= 0 {
+            // Negated, because a lower size deletes more.
+            led.retention.bytes = -ballot.agree((-bytes, -bytes), |_, vote| {
+                -vote.map(|it| it.retention_bytes).filter(|it| *it >= 0).unwrap_or(i64::MAX)
+            });
+        }
+        Ok(Self { services, partition, led, trusted_ms })
     }
 
     pub(super) fn next_action(&self) -> Action {

@@ -14,7 +14,7 @@ use util::locks;
 
 use crate::clock::now_ms;
 use crate::control::{Membership, Requester, SubmitError};
-use crate::replica::{ReplicaError, ReplicaManager};
+use crate::replica::{FollowerFetchTimes, ReplicaError, ReplicaManager};
 
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The bounds of a lease, which otherwise lasts for two task intervals.
@@ -46,6 +46,7 @@ pub struct Dependencies {
     pub cluster_id: Arc<str>,
     pub membership: Membership,
     pub replicas: Arc<ReplicaManager>,
+    pub contacts: Arc<FollowerFetchTimes>,
 }
 
 /// The settings that can change while the broker runs.
@@ -62,6 +63,7 @@ pub(super) struct Services {
     pub(super) cluster_id: Arc<str>,
     pub(super) membership: Membership,
     pub(super) replicas: Arc<ReplicaManager>,
+    pub(super) contacts: Arc<FollowerFetchTimes>,
     pub(super) task_interval: Duration,
     limits: Mutex<Limits>,
 }
@@ -87,7 +89,7 @@ fn millis(value: i64) -> Duration {
 
 impl Services {
     pub(super) fn new(dependencies: Dependencies) -> Self {
-        let Dependencies { settings, cluster_id, membership, replicas } = dependencies;
+        let Dependencies { settings, cluster_id, membership, replicas, contacts } = dependencies;
         let (me, task_interval) = (settings.node_id(), task_interval(&settings));
         Self {
             me,
@@ -95,6 +97,7 @@ impl Services {
             cluster_id,
             membership,
             replicas,
+            contacts,
             task_interval,
             limits: Mutex::default(),
         }

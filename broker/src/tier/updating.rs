@@ -77,7 +77,7 @@ async fn commit(
         .await
 }
 
-/// Deletes from `manifest` what the topic's retention no longer keeps.
+/// Deletes from `manifest` what has expired by the retention of `leader`.
 pub(super) async fn apply_retention(
     leader: &Leader<'_>,
     store: &TierStore,
@@ -109,7 +109,11 @@ impl Update<'_> {
         };
         let mut manifest = Manifest::clone(&committed);
         manifest.delete_below(tier.start_offset);
-        apply_retention(leader, store, &mut manifest).await?;
+        let mut proposed = manifest.clone();
+        apply_retention(leader, store, &mut proposed).await?;
+        if proposed != manifest {
+            apply_retention(&leader.with_agreed_retention().await?, store, &mut manifest).await?;
+        }
         self.skip_lost_offsets(&mut manifest, leader.led.log.start_offset);
         let end_offset = manifest.end_offset;
         let uploaded = match upload {

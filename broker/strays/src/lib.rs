@@ -5,11 +5,13 @@
 //! halted follower has stopped replicating because its leader lacks committed records. See
 //! `docs/operations/strays.md`. This crate does no I/O.
 
+mod expiry;
 mod protocol;
 mod report;
 mod restore;
 mod verification;
 
+pub use expiry::{ExpiryProposal, ExpiryVote};
 pub use protocol::{StraysRequest, StraysResponse};
 pub use report::{
     BrokerStorageReport, HaltedFollower, OfflineReplicaInfo, Stray, StrayFilter, StrayId,

@@ -8,6 +8,7 @@ use kafka::{ApiKey, Request, json_message};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::expiry::{ExpiryProposal, ExpiryVote};
 use crate::report::{BrokerStorageReport, StrayId};
 use crate::verification::{Verdict, VerifyRequest};
 
@@ -46,6 +47,8 @@ pub enum StraysRequest {
     },
     /// Asks whether the broker's replica has records that the sender has retired.
     Verify(VerifyRequest),
+    /// Asks whether records have expired on the broker's followers of the sender's partitions.
+    Expire(Vec<ExpiryProposal>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +59,9 @@ pub struct StraysResponse {
     /// The response to `Verify`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verdict: Option<Verdict>,
+    /// The response to `Expire`, in the order of its proposals.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub votes: Vec<Option<ExpiryVote>>,
 }
 
 impl Request for StraysRequest {

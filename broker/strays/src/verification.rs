@@ -28,7 +28,7 @@ pub enum Verdict {
         /// same.
         is_compared: bool,
         log_start_offset: i64,
-        /// The part of `log_start_offset` that DeleteRecords has ordered.
+        /// The part of `log_start_offset` that a leader has ordered.
         ordered_start_offset: i64,
         /// The size of the replica's log.
         size_bytes: u64,

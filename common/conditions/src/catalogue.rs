@@ -126,12 +126,20 @@ catalogue! {
         remedy: "see `janus strays list`, and choose which log to keep",
         manual: "docs/operations/strays.md#a-follower-has-halted",
     }
+    RETENTION_HELD_BACK {
+        name: "retention_held_back",
+        title: "partition whose replicas disagree on what has expired",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::MonitorAsWarning,
+        remedy: "compare the clocks of the brokers, and start the replicas that are down",
+        manual: "docs/concepts/retention.md#the-log-start-offset",
+    }
     REPLICA_LACKS_RECORDS {
         name: "replica_lacks_records",
         title: "records that another replica has deleted early",
         severity: Severity::Notice,
         logged_by: LoggedBy::MonitorAsWarning,
-        remedy: "check the clock and the retention settings of the other broker; to serve the \
+        remedy: "check the disk and the clock of the other broker; to serve the \
                  records, make this broker the leader",
         manual: "docs/operations/strays.md#a-replica-lacks-records",
     }
@@ -268,6 +276,15 @@ catalogue! {
         remedy: "make the server's file agree with the dynamic value",
         manual: "docs/operations/troubleshooting.md#a-setting-has-no-effect",
     }
+    SETTINGS_DIFFER {
+        name: "settings_differ",
+        title: "setting that differs between servers",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::MonitorAsWarning,
+        remedy: "give the key the same value in every file, or set it with `janus config set \
+                 broker default`",
+        manual: "docs/concepts/retention.md#the-clusters-defaults",
+    }
     INACTIVE_ACL {
         name: "inactive_acl",
         title: "ACL that applies to no client",
@@ -309,15 +326,6 @@ catalogue! {
         logged_by: LoggedBy::Monitor,
         remedy: "run `janus topics move --balance`, or cordon or remove that broker",
         manual: "docs/operations/healing.md#continuous-balancing",
-    }
-    BROKER_DELETES_MORE {
-        name: "broker_deletes_more",
-        title: "broker that would delete what others keep",
-        severity: Severity::Notice,
-        logged_by: LoggedBy::MonitorAsWarning,
-        remedy: "give the brokers the same setting, or set it on the topic; until then, no replica \
-                 of that topic is moved to this broker unless you name it",
-        manual: "docs/operations/moving-data.md#brokers-that-delete-more",
     }
     BROKER_WITHOUT_RACK {
         name: "broker_without_rack",

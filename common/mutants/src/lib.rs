@@ -210,8 +210,12 @@ mutants! {
     TrustBatchEpoch = "trust-batch-epoch",
     /// A scan does not report the blocks that the disk fails to return, so they are never repaired.
     SkipUnreadableBlock = "skip-unreadable-block",
-    /// A follower deletes whatever its leader has deleted, although its own retention keeps it.
+    /// A follower agrees to any deletion by its leader, although its own retention keeps the records.
     FollowAnyDeletion = "follow-any-deletion",
+    /// Each replica applies retention by itself, and the leader records no log start offset.
+    ExpireAlone = "expire-alone",
+    /// A broker applies the retention of its own file instead of the cluster's.
+    KeepOwnDefaults = "keep-own-defaults",
     /// Unclean recovery ranks a replica that was out of sync by the leader epoch of its last record.
     RankDeposedLeader = "rank-deposed-leader",
     /// A reassignment removes a replica although fewer than min.insync.replicas others have its

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use conditions::{ConditionList, kinds};
 use metadata::healing::{
-    ConfigExpiry, Disk, DiskUsage, FencingTimes, Healer, MovePlan, Observation, Options,
-    StaticSettings, Status, Step, UsageSurvey, leftover_throttles,
+    ConfigExpiry, Disk, DiskUsage, FencingTimes, Healer, MovePlan, Observation, Options, Status,
+    Step, UsageSurvey, leftover_throttles,
 };
-use metadata::{BrokerId, ClusterImage, Command, Partition, Record, Uuid};
+use metadata::{BrokerId, ClusterImage, Partition, Record, Uuid};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use util::locks;
@@ -32,7 +32,6 @@ pub struct HealingState {
 struct Shared {
     fencing: FencingTimes,
     survey: UsageSurvey,
-    settings: StaticSettings,
     status: Arc<Status>,
     is_growth_blocked: bool,
 }
@@ -51,22 +50,6 @@ impl HealingState {
     pub(crate) fn disk_usage_request_for(&self, broker: BrokerId) -> Option<grpc::UsageRequest> {
         let id = self.lock().survey.request_for(broker)?;
         Some(grpc::UsageRequest { broker_id: broker, id: id.as_nanos() as u64 })
-    }
-
-    pub(crate) fn record_settings(&self, heartbeat: &grpc::HeartbeatRequest) {
-        if let Some(settings) = &heartbeat.deletion_settings {
-            let values = settings.values.iter().map(|it| (&*it.key, &*it.value));
-            self.lock().settings.record(heartbeat.broker_id, heartbeat.broker_epoch, values);
-        }
-    }
-
-    pub(crate) fn warn_of_harmful_assignment(&self, image: &ClusterImage, commands: &[Command]) {
-        if commands.iter().any(|it| matches!(it, Command::ReassignPartition { .. })) {
-            let settings = self.lock().settings.clone();
-            if let Some(reason) = settings.find_harmful_assignment(image, commands) {
-                tracing::warn!("A reassignment was requested although {reason}");
-            }
-        }
     }
 
     pub(crate) fn record_disk_usage(&self, report: grpc::UsageReport) {
@@ -108,10 +91,6 @@ impl HealingState {
                 }
             }
             Status::Off | Status::Idle | Status::Paused => {}
-        }
-        let settings = self.lock().settings.clone();
-        for reason in settings.brokers_that_delete_more(image) {
-            list.add(kinds::BROKER_DELETES_MORE, reason);
         }
         for id in metadata::control::brokers_without_rack(image) {
             list.add(kinds::BROKER_WITHOUT_RACK, format_args!("broker {id} has no broker.rack"));
@@ -198,9 +177,7 @@ impl HealingDriver {
     }
 
     pub(crate) fn on_brokers_changed(&self, image: &ClusterImage) {
-        let mut shared = self.state.lock();
-        shared.fencing.observe(image, self.state.started.elapsed());
-        shared.settings.forget_unregistered(image);
+        self.state.lock().fencing.observe(image, self.state.started.elapsed());
     }
 
     /// Returns the commands that are due, and starts the next step if it is. The caller must run
@@ -239,11 +216,9 @@ impl HealingDriver {
         let now = self.state.started.elapsed();
         let (fenced_for, usage) =
             (shared.fencing.durations(now), shared.survey.take_if_complete(image, now));
-        let settings = shared.settings.clone();
         drop(shared);
         let (image, live) = (image.clone(), live());
-        let seen =
-            Observation { options, image, committed, live, fenced_for, usage, settings, now };
+        let seen = Observation { options, image, committed, live, fenced_for, usage, now };
         let work = move || {
             let step = healer.step(&seen);
             (healer, options, step)

@@ -21,6 +21,7 @@ pub mod access;
 mod adoption;
 mod availability;
 pub mod batch;
+mod broker_files;
 pub mod broker_ports;
 mod can_stop;
 mod changes;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::brokers::Brokers;
-use crate::deletion::{DeletesMore, DeletionRules};
 
 /// A topic and a partition number.
 pub type PartitionName = (String, i32);
@@ -45,7 +44,6 @@ pub struct ReplicaLayout {
     pub unusable: BTreeSet<(usize, i32)>,
     /// The replicas that are not in the ISR. Only [`crate::resize()`] needs them.
     pub out_of_sync: BTreeMap<PartitionName, Vec<i32>>,
-    pub deletion: DeletionRules,
 }
 
 impl ReplicaLayout {
@@ -78,25 +76,6 @@ impl ReplicaLayout {
         let (before, after) = (self.current_replicas(planned), &planned.replicas);
         self.brokers.rack_count(after) < self.brokers.rack_count(before)
             || self.brokers.named_rack_count(after) < self.brokers.named_rack_count(before)
-    }
-
-    /// Whether `broker` would delete data that the partition at `index` keeps. The partition's data
-    /// is on the replicas that it had before any reassignment in progress.
-    pub fn check_target(&self, index: usize, broker: i32) -> Result<(), DeletesMore> {
-        if !self.deletion.brokers_differ() {
-            return Ok(());
-        }
-        let (partition, name) = (&self.partitions[index], self.partitions[index].name());
-        let mut original = partition.replicas.clone();
-        original.retain(|id| self.adding.get(&name).is_none_or(|it| !it.contains_key(id)));
-        original.extend(self.leaving.get(&name).into_iter().flatten());
-        self.deletion.check(&partition.topic, &original, broker)
-    }
-
-    /// [`Self::check_target`] for every replica of the `planned` reassignment.
-    pub fn check_targets(&self, planned: &Placement) -> Result<(), DeletesMore> {
-        let Some(index) = self.index_of(&planned.topic, planned.partition) else { return Ok(()) };
-        planned.replicas.iter().try_for_each(|id| self.check_target(index, *id))
     }
 
     /// Counts a move that has not been submitted yet as if it were in progress.

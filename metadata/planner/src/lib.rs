@@ -11,11 +11,10 @@
 //!
 //! Every plan for existing partitions starts from a [`ReplicaLayout`], and goes through
 //! `AssignmentPlan`. So all of them count racks, free space, preferred leaders and the moves in
-//! progress in the same way. Only `assign` gives a replica to a broker that would delete its data.
+//! progress in the same way.
 
 mod balance;
 mod brokers;
-mod deletion;
 mod layout;
 mod leaders;
 mod load;
@@ -29,7 +28,6 @@ pub mod throttles;
 
 pub use self::balance::balance;
 pub use self::brokers::{Availability, Broker, Brokers, Disk, free_space_margin};
-pub use self::deletion::{DeletesMore, DeletionRules};
 pub use self::layout::{PartitionName, PartitionSizes, Placement, ReplicaLayout};
 pub use self::leaders::even_out_leaders;
 use self::load::AssignmentPlan;

@@ -21,7 +21,6 @@ pub(super) struct BrokerLoad {
 /// their index in `before`.
 pub(super) struct AssignmentPlan<'a> {
     pub(super) brokers: &'a Brokers,
-    layout: &'a ReplicaLayout,
     before: &'a [Placement],
     after: Vec<Vec<i32>>,
     sizes: Vec<u64>,
@@ -49,7 +48,6 @@ impl<'a> AssignmentPlan<'a> {
         let size = |name: &_| sizes.get(name).map_or(0, |it| PARTITION_BYTES_MAX.min(*it));
         let mut plan = Self {
             brokers,
-            layout,
             before: partitions,
             after: partitions.iter().map(|it| it.replicas.clone()).collect(),
             sizes: partitions.iter().map(|it| size(&it.name())).collect(),
@@ -215,7 +213,6 @@ impl<'a> AssignmentPlan<'a> {
             && self.fits(index, target)
             && (self.preserves_rack_count(index, source, target) && !leaves_racks
                 || !self.brokers.is_available(source))
-            && self.layout.check_target(index, target).is_ok()
     }
 
     pub(super) fn eligible_target_brokers(

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use util::words::bytes;
 
-use crate::deletion::DeletesMore;
 use crate::layout::{Placement, ReplicaLayout};
 use crate::load::AssignmentPlan;
 
@@ -22,8 +21,6 @@ pub struct LeavingReplica {
 pub enum Obstacle {
     /// Every available broker already has a replica of the partition.
     NoBroker,
-    /// Every other available broker would delete data of the partition, as this one would.
-    DeletesMore(DeletesMore),
     /// The partition does not fit anywhere. `broker` has the most space left.
     NoSpace { broker: i32, needed_bytes: u64, spare_bytes: u64 },
 }
@@ -72,8 +69,7 @@ pub fn replace(
             }
             Err(obstacle) => {
                 blocked.push(Blocked { replica, obstacle });
-                let mut candidates = Vec::from_iter(other_brokers(layout, &plan, index));
-                candidates.retain(|id| layout.check_target(index, *id).is_ok());
+                let candidates = Vec::from_iter(other_brokers(layout, &plan, index));
                 cancelled.extend(voluntary.give_way(&plan, index, &candidates));
             }
         }
@@ -110,13 +106,11 @@ pub(super) fn choose_target(
     index: usize,
     source: i32,
 ) -> Result<i32, Obstacle> {
-    let others = || other_brokers(layout, plan, index);
-    let candidates = || others().filter(|id| layout.check_target(index, *id).is_ok());
+    let candidates = || other_brokers(layout, plan, index);
     let fitting = candidates().filter(|id| plan.fits(index, *id));
     plan.best_target_among(index, source, fitting).ok_or_else(|| {
         let Some(roomiest) = candidates().max_by_key(|id| plan.spare_bytes(*id)) else {
-            let reason = others().find_map(|id| layout.check_target(index, id).err());
-            return reason.map_or(Obstacle::NoBroker, Obstacle::DeletesMore);
+            return Obstacle::NoBroker;
         };
         Obstacle::NoSpace {
             broker: roomiest,
@@ -193,11 +187,6 @@ pub enum DrainError {
     )]
     NoBroker { partition: String, replication_factor: usize, leaving: i32 },
     #[error(
-        "no broker can take over {partition}, because {reason}; give the brokers the same \
-         setting, or set it on the topic"
-    )]
-    DeletesMore { partition: String, reason: DeletesMore },
-    #[error(
         "{} of broker {leaving} do not fit on the other brokers: {partition} needs {}, and broker \
          {broker}, which has the most space, could spare only {}; free space or add a broker first",
         bytes(*.excess_bytes),
@@ -230,7 +219,6 @@ pub fn drain(layout: &ReplicaLayout, leaving: i32) -> Result<Vec<Placement>, Dra
     let Placement { topic, partition, replicas } = &layout.partitions[first.replica.index];
     let partition = format!("{topic}-{partition}");
     Err(match first.obstacle.clone() {
-        Obstacle::DeletesMore(reason) => DrainError::DeletesMore { partition, reason },
         Obstacle::NoBroker => {
             DrainError::NoBroker { partition, replication_factor: replicas.len(), leaving }
         }

@@ -1,10 +1,7 @@
 //! Plans to change the replication factor of partitions. It keeps as many replicas as it can.
 
-use std::cmp::Reverse;
-
 use util::words::{bytes, plain_count_with_noun};
 
-use crate::deletion::DeletesMore;
 use crate::layout::{Placement, ReplicaLayout};
 use crate::leaders;
 use crate::load::AssignmentPlan;
@@ -25,11 +22,6 @@ pub enum ResizeError {
         plain_count_with_noun(*.brokers, "broker")
     )]
     TooFewBrokers { partition: String, factor: usize, brokers: usize },
-    #[error(
-        "{partition} cannot get another replica, because {reason}; give the brokers the same \
-         setting, or set it on the topic"
-    )]
-    DeletesMore { partition: String, reason: DeletesMore },
     #[error(
         "another replica of {partition} needs {}, and broker {broker}, which has the most space, \
          could spare only {}; free space or add a broker first",
@@ -91,15 +83,14 @@ fn error_of(of: &Placement, obstacle: Obstacle, factor: usize, placed: &[i32]) -
         Obstacle::NoBroker => {
             ResizeError::TooFewBrokers { partition, factor, brokers: placed.len() }
         }
-        Obstacle::DeletesMore(reason) => ResizeError::DeletesMore { partition, reason },
         Obstacle::NoSpace { broker, needed_bytes, spare_bytes } => {
             ResizeError::NoSpace { partition, needed_bytes, broker, spare_bytes }
         }
     }
 }
 
-/// Prefers a replica that is out of sync, then the one whose broker keeps the least, then one that
-/// adds no rack, then a cordoned one, then the one whose broker has the most.
+/// Prefers a replica that is out of sync, then one that adds no rack, then a cordoned one, then the
+/// one whose broker has the most.
 fn least_useful_replica(
     layout: &ReplicaLayout,
     plan: &AssignmentPlan<'_>,
@@ -108,13 +99,10 @@ fn least_useful_replica(
     let (brokers, replicas) = (&layout.brokers, plan.replicas(index));
     let out_of_sync = layout.out_of_sync.get(&layout.partitions[index].name());
     replicas.iter().copied().max_by_key(|&id| {
-        let deletes_more =
-            |other: &&i32| layout.deletion.check(plan.topic(index), &[id], **other).is_err();
         let adds_no_rack =
             plan.shares_rack_with_other_replica(index, id, id) || brokers.rack(id).is_none();
         (
             (brokers.is_down(id), out_of_sync.is_some_and(|it| it.contains(&id))),
-            Reverse(replicas.iter().filter(deletes_more).count()),
             adds_no_rack,
             !brokers.is_available(id),
             plan.topic_load(index, id).replicas,

@@ -168,36 +168,6 @@ fn a_new_broker_gets_its_share_of_each_topic_and_of_the_bytes() {
 }
 
 #[test]
-fn no_plan_but_an_assignment_uses_a_broker_that_would_delete_more() {
-    let brokers = brokers_in_racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
-    let mut layout = layout(&partitions(&[&[1, 2] as &[i32]; 8]), &brokers, &PartitionSizes::new());
-    let keeping = |hours| {
-        config::deletion::DeletionSettings::new(|key| {
-            (key == "log.retention.hours").then_some(hours)
-        })
-    };
-    let hours = [(1, "2"), (2, "2"), (3, "3"), (4, "1")];
-    layout.deletion = DeletionRules::new(hours.map(|(id, it)| (id, keeping(it).unwrap())).into());
-    for plan in [super::balance(&layout), super::drain(&layout, 1).unwrap()] {
-        let targets = BTreeSet::from_iter(plan.iter().flat_map(|it| layout.brokers_added_by(it)));
-        assert_eq!(targets, [3].into());
-    }
-    assert!(resize(&layout, 3).unwrap().iter().all(|it| it.replicas.contains(&3)));
-    assert!(matches!(resize(&layout, 4), Err(ResizeError::DeletesMore { .. })));
-    let mixed =
-        ReplicaLayout { partitions: partitions(&[&[4, 3, 1] as &[i32]; 3]), ..layout.clone() };
-    assert!(resize(&mixed, 1).unwrap().iter().all(|it| it.replicas == [3]));
-    layout.brokers.exclude(3);
-    let error = super::drain(&layout, 1).unwrap_err().to_string();
-    assert!(error.contains("its log.retention.ms is 3600000, not 7200000"), "{error}");
-
-    let assigned = assign(&layout, &[4, 2]).unwrap().remove(0);
-    assert_eq!(layout.check_targets(&assigned).unwrap_err().broker, 4);
-    layout.assume_submitted("orders", 0, &assigned.replicas);
-    assert_eq!(layout.check_targets(&assigned).unwrap_err().broker, 4);
-}
-
-#[test]
 fn a_new_replication_factor_spreads_replicas_and_leaders_and_moves_no_replica() {
     let brokers = brokers_in_racks(&[(1, ""), (2, ""), (3, ""), (4, "")]);
     let resized = |before: &[Placement], factor| {

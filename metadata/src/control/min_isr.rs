@@ -16,10 +16,10 @@ use uuid::Uuid;
 use super::state::{CommandContext, MIN_INSYNC_REPLICAS};
 use super::{AlterConfigs, Server, configs};
 use crate::features::RELEASE_0_6;
-use crate::{ClusterImage, ConfigResource, Record};
+use crate::{BrokerId, ClusterImage, ConfigResource, Record};
 
 /// The cluster-wide key with the candidates, such as `broker 1=2,user=3`. Clients do not see it.
-pub const MIN_ISR_SOURCES: &str = "janus.min.insync.replicas.sources";
+pub(super) const MIN_ISR_SOURCES: &str = "janus.min.insync.replicas.sources";
 const USER: &str = "user";
 const INHERITED: &str = "inherited";
 
@@ -91,10 +91,30 @@ fn number(values: &Values) -> Option<i32> {
 /// The cluster-wide configs without a value that comes from the servers' files.
 pub fn without_derived_configs(mut values: Values) -> Values {
     let Sources(sources) = Sources::read(&values);
-    values.retain(|key, _| key != MIN_ISR_SOURCES && key != MIN_INSYNC_REPLICAS);
+    values.retain(|key, _| !configs::is_internal_config(key) && key != MIN_INSYNC_REPLICAS);
     let chosen = sources.get(USER).or(sources.get(INHERITED));
     values.extend(chosen.map(|it| (MIN_INSYNC_REPLICAS.to_owned(), it.to_string())));
     values
+}
+
+/// Names the files' values if they differ, or if some files lower the default for all brokers.
+pub fn describe_min_isr_difference(image: &ClusterImage) -> Option<String> {
+    let sources = Sources::read(image.configs.get(&ConfigResource::BrokerDefault)?);
+    let in_force = sources.winner().filter(|_| !sources.0.contains_key(USER))?;
+    let is_unset = |id: &BrokerId| !sources.0.contains_key(&Server::Broker(*id).to_string());
+    // Brokers of the previous release do not report their files.
+    let lowers_default =
+        in_force == 1 && image.janus_version() >= RELEASE_0_6 && image.brokers.keys().any(is_unset);
+    let files = sources.0.iter().filter(|it| it.0 != INHERITED);
+    let differ = files.clone().map(|it| it.1).min() != files.clone().map(|it| it.1).max();
+    let values = Vec::from_iter(files.map(|(server, value)| format!("{value} on {server}")));
+    (differ || lowers_default).then(|| {
+        format!(
+            "{MIN_INSYNC_REPLICAS} is {}, and unset on any other server; the value in force is \
+             {in_force}",
+            values.join(", ")
+        )
+    })
 }
 
 /// Records a server's value, unless its registration was rejected.

@@ -36,11 +36,12 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub use self::access::{AlterClientQuota, validate_new_acl};
+pub use self::configs::is_internal_config;
 pub use self::features::{
     OlderReleaseRunning, Server, SupportedLevelReport, UpdateFeatures, check_command_level,
     restrict_outcome_to_level,
 };
-pub use self::min_isr::{DeclareSettings, MIN_ISR_SOURCES, without_derived_configs};
+pub use self::min_isr::{DeclareSettings, describe_min_isr_difference, without_derived_configs};
 pub use self::mirror::{MirrorChange, MirrorCommand, check_mirror_name};
 pub use self::precondition::check_disruption;
 use self::state::CommandContext;
@@ -48,6 +49,7 @@ pub use self::state::{ControllerSettings, effective_min_isr};
 pub use self::tier::TierCommand;
 pub use self::tier_settings::is_enabled as enables_tiering;
 pub use self::topic::check_name as check_topic_name;
+use crate::deletion_defaults;
 use crate::{
     BrokerId, ClusterImage, ConfigResource, Controller, ControllerId, Listener, ModeRecord, Record,
     ReplicaState, TopicPartition, UserCredential, deletion_proof,
@@ -162,8 +164,8 @@ pub enum Command {
         partition: i32,
         leader_epoch: i32,
     },
-    /// Reports that the leader on `broker` has deleted the records below `offset`, as a
-    /// DeleteRecords request asked.
+    /// Reports that the leader on `broker` has deleted the records below `offset`, for a
+    /// DeleteRecords request or by retention.
     RecordDeletion {
         broker: BrokerId,
         topic_id: Uuid,
@@ -183,6 +185,9 @@ pub enum Command {
     /// The active controller adds this after a registration. It is never sent, so it stays last.
     #[serde(skip)]
     DeclareSettings(DeclareSettings),
+    /// The active controller adds this after a heartbeat. It is never sent either.
+    #[serde(skip)]
+    PublishDeletionDefaults(deletion_defaults::Files),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -307,6 +312,9 @@ fn decide_changes(
         Command::RegisterBroker(it) => broker::register(state, it),
         Command::RegisterController(it) => Ok(broker::register_controller(state, it)),
         Command::DeclareSettings(it) => Ok(min_isr::declare(state, it)),
+        Command::PublishDeletionDefaults(files) => {
+            Ok(Vec::from_iter(deletion_defaults::publish(image, files)))
+        }
         Command::UnregisterBroker { id } => {
             broker::unregister(state, *id).map(|it| min_isr::with_consequences(state, it))
         }

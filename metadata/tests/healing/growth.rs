@@ -59,9 +59,6 @@ fn growth_that_is_blocked_is_reported_and_resumes() {
     cluster.disks.insert(2, MIB);
     assert_eq!((cluster.run(5), lacking(&mut cluster)), (0, Some(2)));
     cluster.disks.clear();
-    cluster.files.insert(1, Some(("log.retention.hours", "-1")));
-    assert_eq!((cluster.run(20), lacking(&mut cluster)), (0, Some(2)));
-    cluster.files.clear();
     cluster.configure(ConfigResource::BrokerDefault, &[(MAINTENANCE, "true")]);
     assert_eq!((cluster.run(20), lacking(&mut cluster)), (0, Some(2)));
     cluster.configure(ConfigResource::BrokerDefault, &[]);

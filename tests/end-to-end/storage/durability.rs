@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tests::{Mode, print_uncaptured, python};
 
-fn run_python_scenario(modes: &[Mode], scenario: &str) {
+pub(crate) fn run_python_scenario(modes: &[Mode], scenario: &str) {
     let wanted =
         |mode: &Mode| std::env::var("JANUS_TEST_MODE").ok().is_none_or(|it| it == mode.to_string());
     for mode in modes.iter().copied().filter(wanted) {
@@ -21,6 +21,12 @@ fn run_python_scenario(modes: &[Mode], scenario: &str) {
 #[test]
 fn as_root_the_write_errors_of_another_program_do_not_stop_a_broker() {
     run_python_scenario(&[Mode::Raft], "write_errors_of_another_program");
+}
+
+#[test]
+fn no_single_clock_or_file_deletes_records() {
+    run_python_scenario(&[Mode::Raft], "wrong_clocks");
+    run_python_scenario(&[Mode::Raft], "new_broker_with_an_empty_file");
 }
 
 /// Defines a test per row, which runs the row's scenarios in each of the modes.
@@ -82,7 +88,12 @@ scenarios! {
     soak_a_broker_that_is_stuck_in_log_recovery_blocks_no_election: "stuck_log_recovery";
     soak_as_root_a_follower_below_the_log_start_rejoins_without_space_for_a_copy:
         "follower_below_log_start";
-    soak_a_move_keeps_the_records_that_only_followers_have: "move_after_wrong_clock";
+    soak_the_defaults_for_retention_belong_to_the_cluster:
+        "new_broker_with_an_empty_file", "files_change_in_turn", "tier_and_a_missing_line";
+    soak_replicas_agree_on_the_log_start_offset:
+        "wrong_clocks", "retention_without_one_broker", "size_limit_without_other_servers";
+    soak_as_root_a_log_below_the_log_start_offset_takes_no_space:
+        "follower_behind_larger_records", "move_after_deleting_all_records";
     soak_as_root_spare_logs_stop_no_live_replica: "spare_logs_on_a_small_disk";
     soak_as_root_a_possible_last_copy_is_not_deleted_for_space: "last_copy_on_a_small_disk";
     soak_a_restored_stray_can_be_read_to_its_end: "restored_stray";

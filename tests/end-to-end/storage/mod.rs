@@ -1,7 +1,7 @@
 //! Logs and log directories, with and without disk faults.
 
 pub(crate) mod disks;
-mod durability;
+pub(crate) mod durability;
 mod flushing;
 mod log_dirs;
 mod power_losses;

@@ -168,7 +168,6 @@ def swap_sites(world: World) -> None:
     world.backup = Backup(world.directory / f"backup-{next(world.numbers)}")
     # Users are not copied.
     world.users.clear()
-    world.odd_brokers.clear()
     # The deletion of a topic is not copied.
     for name in OPTIONAL_TOPICS:
         if not world.notes.topics[name].exists:

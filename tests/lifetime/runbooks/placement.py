@@ -31,8 +31,7 @@ def registered_brokers(site: Site) -> set[int]:
 
 
 def assignments(world: World) -> list[dict[str, str]]:
-    """An operator who names a broker with other settings asks for what those settings delete."""
-    brokers = sorted({*world.active.brokers()} - world.odd_brokers)
+    brokers = sorted(world.active.brokers())
     replicas = [",".join(map(str, it)) for count in (2, 3) for it in itertools.permutations(brokers, count)]
     return grid(topic=existing(world), to=replicas)
 
@@ -57,12 +56,8 @@ def balance(step: Execution) -> None:
         counts = [sum(broker in it.replicas for it in partitions.values()) for broker in step.site.brokers()]
         return max(counts) - min(counts) <= 1
 
-    # The command leaves out a broker that is down, or whose settings would delete records.
-    if (
-        step.command("topics move --balance --timeout 10")
-        and step.mistake != "server-down"
-        and not step.world.odd_brokers
-    ):
+    # The command leaves out a broker that is down.
+    if step.command("topics move --balance --timeout 10") and step.mistake != "server-down":
         step.promise("each topic is spread evenly", lambda: all(map(is_even, step.world.layout().values())))
 
 
@@ -116,9 +111,6 @@ def add(step: Execution) -> None:
             outcome = step.command("brokers add")
     else:
         outcome = step.command("brokers add")
-    added = {*step.site.brokers()} - before
-    if step.mistake == DIFFERENT_FILE or min(before) in step.world.odd_brokers:
-        step.world.odd_brokers |= added
     if outcome:
         step.promise("a new broker serves", lambda: registered_brokers(step.site) - before)
 
@@ -166,5 +158,3 @@ def remove(step: Execution) -> None:
     if broker in step.site.brokers():
         step.insist("start all")
         step.insist(f"brokers uncordon {broker}")
-    else:
-        step.world.odd_brokers.discard(broker)

@@ -104,12 +104,8 @@ def promise_the_saved_topic(step: Execution, saved: SavedTopic, name: str, *, ha
 
     def is_as_defined(expected: Definition) -> bool:
         found = definitions(site, [name])[name]
-        # Such a broker's default retention is shorter than the age of the first records.
-        paused = [expected.settings | {"retention.ms": "-1"}] * bool(step.world.odd_brokers)
         has_replicas = not has_all_replicas or expected.replicas in (None, found.replicas) or found.replicas is None
-        return (
-            found.partitions == expected.partitions and found.settings in (expected.settings, *paused) and has_replicas
-        )
+        return found.partitions == expected.partitions and found.settings == expected.settings and has_replicas
 
     def has_offsets(offsets: Offsets) -> bool:
         found = committed_offsets(site)

@@ -3,8 +3,8 @@
 import json
 import os
 import time
-from collections.abc import Callable, Iterable
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 from functools import cached_property, partial
 from pathlib import Path
 
@@ -12,6 +12,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, To
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from harness.local import LocalCluster
+from harness.programs import location
 from harness.waiting import wait_until, within
 
 # In seconds. Only a failing test waits this long.
@@ -46,9 +47,9 @@ def send(producer: Producer, topic: str, keys: Iterable[str], tombstones: bool =
 
 
 class SinglePartitionCluster(LocalCluster):
-    def __init__(self, mode: str) -> None:
+    def __init__(self, mode: str, stage: str = "") -> None:
         super().__init__(Path("data").absolute(), f"--timeout={TIMEOUT}", "-o", "json", timeout=3 * TIMEOUT)
-        self.mode = mode
+        self.mode, self.stage, self.is_mixed = mode, stage, stage == "mixed"
         # Runs after the servers have ended.
         self.cleanup = ExitStack()
 
@@ -56,7 +57,20 @@ class SinglePartitionCluster(LocalCluster):
         options = f"--mode {self.mode} --brokers {brokers} --controllers {controllers}"
         options += " --zookeepers 1" if self.mode == "zookeeper" else ""
         options += "".join(f" --set {it}" for it in [*SETTINGS, *settings])
-        self.start(f"--port 0 {options}")
+        with self.previous_release() if self.stage else nullcontext():
+            self.start(f"--port 0 {options}")
+        if self.stage == "upgraded":
+            self.janus("restart all")
+
+    @contextmanager
+    def previous_release(self) -> Iterator[None]:
+        """Runs the commands and starts the servers of the previous release."""
+        current, programs = self.command, location("JANUS_RELEASED_BIN_DIR")
+        self.command = ("env", f"JANUS_BIN_DIR={programs}", programs / "janus", *current[1:])
+        try:
+            yield
+        finally:
+            self.command = current
 
     def start_controller(self) -> None:
         """Starts everything but the brokers."""

@@ -1,10 +1,7 @@
 """Retired logs and strays are kept while they may be the only copy, and never stop a live replica."""
 
 import json
-import os
-import struct
 import time
-from pathlib import Path
 
 from confluent_kafka import OFFSET_END, TopicPartition
 from confluent_kafka.admin import OffsetSpec
@@ -12,9 +9,9 @@ from confluent_kafka.admin import OffsetSpec
 from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
 from disks import UNSYNCED, batches
 from filesystems import MIB, start_on_disks
-from harness.programs import binary
 from harness.waiting import within
 from power import SESSION_TIMEOUT, SHORT_SESSIONS, restore_power
+from retention import restart_with_clock
 
 ALL = [1, 2, 3]
 FREQUENT_RETENTION = "log.retention.check.interval.ms=500"
@@ -68,21 +65,13 @@ def stored(cluster: SinglePartitionCluster, broker: int) -> bytes:
 
 
 def move_after_wrong_clock(cluster: SinglePartitionCluster) -> None:
-    """The leader deletes fresh records because of its clock. Then the followers, which keep them, are replaced."""
+    """A leader of the previous release deletes fresh records because of its clock. Then its followers are replaced."""
     cluster.up(5, FREQUENT_RETENTION)
-    skew = Path("skew").absolute()
-    skew.write_bytes(bytes(16))
-    cluster.janus("stop broker 1")
-    os.environ.update(LD_PRELOAD=str(binary("libdisk_faults.so")), CLOCK_SKEW_FILE=str(skew))
-    cluster.janus("start broker 1")
-    del os.environ["LD_PRELOAD"]
+    with cluster.previous_release():
+        set_skew = restart_with_clock(cluster, 1)
     cluster.create("orders", ALL, "min.insync.replicas=2")
     keys = numbered(100)
     cluster.write("orders", keys)
-
-    def set_skew(milliseconds: int) -> None:
-        with skew.open("r+b") as file:
-            file.write(struct.pack("q", milliseconds))
 
     set_skew(EIGHT_DAYS_MS)
     eventually("the leader has deleted the records", lambda: log_start(cluster) == len(keys))

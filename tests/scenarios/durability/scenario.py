@@ -1,4 +1,8 @@
-"""scenario.py NAME MODE: runs one durability scenario on its own cluster, with the programs in JANUS_BIN_DIR."""
+"""scenario.py NAME[@STAGE] MODE: runs one durability scenario on its own cluster, with the programs in JANUS_BIN_DIR.
+
+With a stage, the programs in JANUS_RELEASED_BIN_DIR create the cluster. `upgraded` then upgrades all servers, and
+`mixed` only those that the scenario starts again.
+"""
 
 import contextlib
 import os
@@ -15,6 +19,7 @@ import moves
 import power
 import producers
 import quorum
+import retention
 import retired
 import space
 import switches
@@ -45,6 +50,14 @@ SCENARIOS = {
         power.corrupt_last_synced_batch,
         crashes.torn_write,
         crashes.stuck_log_recovery,
+        retention.wrong_clocks,
+        retention.new_broker_with_an_empty_file,
+        retention.files_change_in_turn,
+        retention.tier_and_a_missing_line,
+        retention.retention_without_one_broker,
+        retention.size_limit_without_other_servers,
+        retention.follower_behind_larger_records,
+        retention.move_after_deleting_all_records,
         retired.follower_below_log_start,
         retired.move_after_wrong_clock,
         retired.spare_logs_on_a_small_disk,
@@ -90,9 +103,10 @@ def main(name: str, mode: str) -> None:
     os.environ["JANUS_BIN_DIR"] = os.path.abspath(os.environ["JANUS_BIN_DIR"])
     start = time.monotonic()
     with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
-        cluster = SinglePartitionCluster(mode)
+        scenario, _, stage = name.partition("@")
+        cluster = SinglePartitionCluster(mode, stage)
         try:
-            SCENARIOS[name](cluster)
+            SCENARIOS[scenario](cluster)
             for log in cluster.data.glob("*/server.log"):
                 assert " panicked at " not in log.read_text(), f"{log.parent.name} has panicked"
         except BaseException:

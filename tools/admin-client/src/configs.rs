@@ -49,19 +49,6 @@ impl Resource {
         Self { broker: None, ..self }
     }
 
-    pub(crate) fn describe_keys(
-        resources: impl IntoIterator<Item = Self>,
-        keys: impl Iterator<Item = &'static str>,
-    ) -> DescribeConfigsRequest {
-        let keys = Vec::from_iter(keys.map(Into::into));
-        let resources = resources.into_iter().map(|it| DescribeConfigsResource {
-            resource_type: it.kind,
-            resource_name: it.name.into(),
-            configuration_keys: Some(keys.clone()),
-        });
-        DescribeConfigsRequest { resources: resources.collect(), ..Default::default() }
-    }
-
     pub(crate) fn describe_request(&self) -> DescribeConfigsRequest {
         DescribeConfigsRequest {
             resources: vec![DescribeConfigsResource {

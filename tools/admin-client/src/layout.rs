@@ -46,16 +46,6 @@ fn layout_of(
     ReplicaLayout { partitions, brokers, leaving, out_of_sync, ..ReplicaLayout::default() }
 }
 
-/// The running brokers about which a plan lacks facts.
-#[derive(Debug)]
-pub struct UnreadBrokers {
-    pub disks: Vec<i32>,
-    pub settings: Vec<i32>,
-    /// Whether those with unread `settings` get no replicas. They do if no broker's could be read,
-    /// as for a user without DescribeConfigs.
-    pub are_avoided: bool,
-}
-
 impl Client {
     /// The replica assignment of some topics, or of all.
     pub async fn fetch_replica_layout(
@@ -98,10 +88,9 @@ impl Client {
         brokers.into_iter().filter(|it| it.is_fenced).collect()
     }
 
-    /// Adds the partition sizes, the free space, the cordoned brokers and what each broker deletes
-    /// to `layout`, for planning reassignments.
-    pub async fn add_disks_and_settings(&mut self, layout: &mut ReplicaLayout) -> UnreadBrokers {
-        let settings = self.add_deletion_rules(layout).await;
+    /// Adds the partition sizes, the free space and the cordoned brokers to `layout`, for planning
+    /// reassignments. Returns the running brokers whose disks cannot be read.
+    pub async fn add_disks(&mut self, layout: &mut ReplicaLayout) -> Vec<i32> {
         let running: Vec<i32> =
             self.broker_ids().filter(|id| !layout.brokers.is_down(*id)).collect();
         let (disks, cordoned) =
@@ -110,10 +99,6 @@ impl Client {
         // is missed here, but the controller still rejects reassignments to it.
         for id in cordoned {
             layout.brokers.exclude(id);
-        }
-        let are_avoided = settings.len() < running.len();
-        if are_avoided {
-            settings.iter().for_each(|id| layout.brokers.exclude(*id));
         }
         let unknown = running.into_iter().filter(|id| !disks.contains_key(id)).collect();
         for (id, usage) in disks {
@@ -126,7 +111,7 @@ impl Client {
                 *size = bytes.max(*size);
             }
         }
-        UnreadBrokers { disks: unknown, settings, are_avoided }
+        unknown
     }
 }
 

@@ -17,7 +17,7 @@ use util::words::plain_count_with_noun;
 use uuid::Uuid;
 
 use crate::PartitionName;
-use crate::placement::{DeletesMore, Placement};
+use crate::placement::Placement;
 use crate::propagation::PROPAGATION_MAX;
 
 /// The maximum number of concurrent partition reassignments. New replicas that copy whole logs slow
@@ -60,8 +60,6 @@ pub(crate) enum Problem {
     Replaced,
     #[error("was rejected: {0}")]
     Rejected(String),
-    #[error("was stopped, because {0}")]
-    Stopped(DeletesMore),
 }
 
 /// The error of a command whose other moves have completed.
@@ -108,8 +106,6 @@ struct Move {
     /// What keeps the reassignment from proceeding, and since when.
     obstacle: Option<(Problem, Instant)>,
     has_had_leader: bool,
-    /// Whether the cluster had this reassignment before it was submitted.
-    was_in_progress: bool,
     /// The topic ID and the target replicas that it was planned from, once they were seen.
     origin: Option<(Uuid, Vec<i32>)>,
 }
@@ -135,7 +131,6 @@ impl MoveWindow {
                     adding,
                     obstacle: None,
                     has_had_leader: false,
-                    was_in_progress: false,
                     origin: None,
                 },
             )
@@ -182,9 +177,7 @@ impl MoveWindow {
             if *topic_id != seen.topic_id || is_outdated {
                 return false;
             }
-            if it.phase == Phase::Waiting {
-                it.was_in_progress = seen.adding.is_some() && seen.target == it.replicas;
-            }
+            if it.phase == Phase::Waiting {}
             if it.phase == Phase::Running && seen.adding.is_none() {
                 it.phase = Phase::Ended(now);
                 ended.push(name.clone());
@@ -233,29 +226,6 @@ impl MoveWindow {
     pub(crate) fn reject(&mut self, name: PartitionName, reason: String) {
         self.moves.remove(&name);
         self.failed.push((name, Problem::Rejected(reason)));
-    }
-
-    /// Gives up the moves that fail `check`, and returns those that are running. It keeps a move
-    /// that was in progress before, because a user may have named its brokers.
-    pub(crate) fn abandon(
-        &mut self,
-        check: impl Fn(&Placement) -> Result<(), DeletesMore>,
-    ) -> Vec<PartitionName> {
-        let mut running = Vec::new();
-        self.moves.retain(|name, it| {
-            if it.was_in_progress {
-                return true;
-            }
-            let (topic, partition) = name.clone();
-            let Err(reason) = check(&Placement { topic, partition, replicas: it.replicas.clone() })
-            else {
-                return true;
-            };
-            running.extend((it.phase == Phase::Running).then(|| name.clone()));
-            self.failed.push((name.clone(), Problem::Stopped(reason)));
-            false
-        });
-        running
     }
 
     /// Returns the planned moves whose target has been unusable for too long, each with that
@@ -380,21 +350,6 @@ mod tests {
         assert!(
             error.starts_with("1 of 151 partitions did not move\n  t-0 has no leader"),
             "{error}"
-        );
-    }
-
-    #[test]
-    fn a_harmful_move_is_given_up_unless_it_was_in_progress_before() {
-        let (mut window, now) = (MoveWindow::new(&moves(2), true), Instant::now());
-        window.observe(|name| Some(if name.1 == 0 { copying() } else { on(1) }), |_| false, now);
-        window.take_startable();
-        window.observe(|_| Some(copying()), |_| false, now);
-        let difference = config::deletion::Difference::Cleaner;
-        let reason = DeletesMore { broker: 2, topic: "t".into(), replica: 1, difference };
-        assert_eq!(window.abandon(|_| Err(reason.clone())), [("t".into(), 1)]);
-        assert_eq!(window.partitions_left(), 1);
-        assert!(
-            window.finish().unwrap_err().to_string().contains("t-1 was stopped, because broker 2")
         );
     }
 

@@ -18,8 +18,6 @@ use crate::{Client, PartitionName, check_error_code};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often to look for leaders and targets that have failed.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often to check that no target of a planned move has begun to delete more.
-const SETTINGS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Who chose the replicas of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +49,6 @@ struct Mover<'a> {
     was_throttled: bool,
     /// The brokers that were lost as a target. Each is tried once, so that replanning ends.
     avoided: BTreeSet<i32>,
-    settings_checked_at: Instant,
 }
 
 impl Client {
@@ -71,16 +68,8 @@ impl Client {
             _ => None,
         });
         let was_throttled = throttle.is_some();
-        let mut mover = Mover {
-            client: self,
-            window,
-            origin,
-            throttle,
-            ownership,
-            was_throttled,
-            avoided,
-            settings_checked_at: Instant::now(),
-        };
+        let mut mover =
+            Mover { client: self, window, origin, throttle, ownership, was_throttled, avoided };
         let timeout = mover.run(progress).await?;
         let Mover { window, was_throttled, .. } = mover;
         // Without the permission to describe configs, this user cannot have set a throttle.
@@ -141,7 +130,7 @@ impl Mover<'_> {
     /// Updates the window from the cluster, and removes the throttles of the moves that have ended.
     async fn look(&mut self) -> Result<()> {
         let topics = self.window.topics();
-        let (mut layout, metadata) = self.client.fetch_layout_of_existing(Some(&topics)).await?;
+        let (layout, metadata) = self.client.fetch_layout_of_existing(Some(&topics)).await?;
         let health = partition_health(&metadata)?;
         let view = |name: &PartitionName| {
             let target = layout.partitions[layout.index_of(&name.0, name.1)?].replicas.clone();
@@ -161,14 +150,6 @@ impl Mover<'_> {
             Err(_) if self.throttle.is_none() => false,
             listed => listed?,
         };
-        if self.origin != Origin::User && self.settings_checked_at.elapsed() >= SETTINGS_INTERVAL {
-            self.client.add_deletion_rules(&mut layout).await;
-            let running = self.window.abandon(|it| layout.check_targets(it));
-            if !running.is_empty() {
-                self.client.cancel_reassignments(&running).await?;
-            }
-            self.settings_checked_at = Instant::now();
-        }
         let lost = self.window.take_lost_targets(Instant::now());
         if !lost.is_empty() {
             self.plan_again(lost).await?;
@@ -179,7 +160,7 @@ impl Mover<'_> {
     /// Gives each of these moves a new target in place of a lost one, if there is any.
     async fn plan_again(&mut self, lost: Vec<(Placement, i32)>) -> Result<()> {
         let (mut layout, _) = self.client.fetch_layout_of_existing(None).await?;
-        self.client.add_disks_and_settings(&mut layout).await;
+        self.client.add_disks(&mut layout).await;
         self.avoided.extend(lost.iter().map(|it| it.1));
         self.avoided.iter().for_each(|id| layout.brokers.exclude(*id));
         for ((topic, partition), replicas) in self.window.waiting() {

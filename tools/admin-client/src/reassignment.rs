@@ -192,7 +192,7 @@ impl Client {
             if !is_left {
                 let may_be_stale = moved_at.elapsed() < PROPAGATION_MAX;
                 layout.partitions.retain(|it| !may_be_stale || !moved.contains(&it.name()));
-                self.add_disks_and_settings(&mut layout).await;
+                self.add_disks(&mut layout).await;
                 moves = placement::drain(&layout, id)?;
             }
             if std::mem::take(&mut must_cordon) && layout.brokers.iter().any(|it| it.0 == id) {

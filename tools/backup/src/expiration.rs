@@ -148,9 +148,7 @@ pub(crate) fn retention_defaults(
     image: &ClusterImage,
     id: i32,
 ) -> RetentionDefaults {
-    let cluster_wide = config_of(image, ConfigResource::BrokerDefault);
-    let settings =
-        settings.with_dynamic(&cluster_wide, &config_of(image, ConfigResource::Broker(id)));
+    let settings = metadata::deletion_defaults::broker_settings(settings, image, id);
     let topic = TopicSettings::resolve(&settings, &BTreeMap::new());
     RetentionDefaults {
         deletes: topic.delete,

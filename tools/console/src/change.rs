@@ -176,17 +176,15 @@ async fn apply_admin_change(client: &mut Client, change: ChangeRequest) -> Resul
             if let Some(missing) = to.iter().find(|id| layout.brokers.is_down(**id)) {
                 bail!("broker {missing} is not running");
             }
-            client.add_disks_and_settings(&mut layout).await;
+            client.add_disks(&mut layout).await;
             let moves = assign(&layout, &to)?;
             client.reassign_and_wait(&moves, Origin::User, None, quiet).await?;
             client.elect_preferred_leaders(Some(&[topic])).await?;
-            let harm = moves.iter().find_map(|it| layout.check_targets(it).err());
-            let warning = harm.map(|it| format!("; warning: {it}")).unwrap_or_default();
-            format!("reassigned {}{warning}", count_with_noun(moves.len(), "partition"))
+            format!("reassigned {}", count_with_noun(moves.len(), "partition"))
         }
         ChangeRequest::Balance => {
             let mut layout = client.fetch_replica_layout(None).await?;
-            client.add_disks_and_settings(&mut layout).await;
+            client.add_disks(&mut layout).await;
             let moves = balance(&layout);
             client.reassign_and_wait(&moves, Origin::Balance, None, quiet).await?;
             client.elect_preferred_leaders(None).await?;

@@ -1,4 +1,4 @@
-//! Stores how far DeleteRecords has deleted a log.
+//! Stores how far leaders have ordered a log to be deleted.
 
 use std::path::Path;
 

@@ -140,8 +140,10 @@ fn batches_that_predate_leader_epochs_do_not_count_as_deleted() {
 }
 
 #[test]
-fn a_few_missing_records_do_not_exceed_a_large_retention_size() {
-    let retention_bytes = 1000 * batch(1, 10_000).len() as i64;
-    let log = follower(LogConfig { retention_bytes, ..LogConfig::KAFKA }).log;
-    assert_eq!([31, 1030].map(|it| log.is_exceeded_by_missing_records(it)), [false, true]);
+fn records_above_the_high_watermark_do_not_count_toward_the_retention_size() {
+    let retention_bytes = 10 * batch(1, 10_000).len() as i64;
+    let log = follower(LogConfig { retention_bytes, retention_ms: -1, ..LogConfig::KAFKA }).log;
+    let expired =
+        [30, 29, 19].map(|high_watermark| log.expired_offsets(0, high_watermark).unwrap());
+    assert_eq!(expired, [(20, 20), (10, 10), (0, 0)]);
 }

@@ -1,7 +1,7 @@
 //! How a follower treats the records that its leader has deleted.
 //!
-//! The leader's clock or disk may be wrong, so its deletions are only an opinion unless
-//! DeleteRecords has ordered them. A follower stops serving such records at once, but deletes them
+//! It applies the deletions that the leader has ordered. A leader can lack more records than that,
+//! for example after its disk was full. A follower stops serving those at once, but deletes them
 //! only when its own retention agrees. If it becomes the leader first, it serves them again.
 
 use metadata::BrokerId;
@@ -18,9 +18,9 @@ use crate::replica::{Disks, ReplicaError};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LeaderLogStart {
     pub offset: i64,
-    /// The part of `offset` that DeleteRecords has ordered.
+    /// The part of `offset` that was ordered.
     pub ordered: i64,
-    /// The leader's high watermark, which tells a follower how many records it lacks.
+    /// The leader's high watermark.
     pub high_watermark: i64,
 }
 
@@ -167,7 +167,7 @@ impl Partition {
     }
 
     /// Empties a log that cannot continue, because the leader has deleted all of its offsets. If
-    /// this log's retention keeps some of them, its segments move to a stray, which needs no space.
+    /// this log's retention keeps some of them, its segments are retired, which needs no space.
     pub(super) fn restart_at_leader_log_start(
         &self,
         state: &mut State,
@@ -180,14 +180,13 @@ impl Partition {
         let failed = |error: StorageError| handle_log_error(&self.disks, error.into());
         let end_offset = log.log_end_offset();
         let is_agreed = end_offset <= leader.ordered
-            || log.is_exceeded_by_missing_records(leader.high_watermark)
             || log.is_expired_below(end_offset, now_ms()).map_err(failed)?;
         if is_agreed {
             return self.reset_log_to_leader_start(state, leader, RemovalReason::LeaderLogStart);
         }
         tracing::warn!(
             "{}: the leader has deleted the offsets below {end_offset}, which have not all expired on \
-             this broker; keeping them as a stray",
+             this broker; keeping them as a retired log",
             self.id
         );
         mutants::mark_reached(RecoveryPath::DeletionNotFollowed);

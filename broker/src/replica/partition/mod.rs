@@ -9,6 +9,7 @@ mod appending;
 mod compaction;
 mod comparing;
 mod corruption;
+mod expiring;
 mod flushing;
 mod following;
 mod fork;
@@ -30,14 +31,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use kafka::PartitionId;
 use metadata::{BrokerId, MinIsr, Tier, TopicPartition, Uuid};
-use partition_log::{
-    AppendInfo, HighWatermarkSlot, Log, LogConfig, RemovalReason, RetentionResult, StorageError,
-};
+use partition_log::{AppendInfo, HighWatermarkSlot, Log, LogConfig, RemovalReason, StorageError};
 use replica_state::{IsrProposal, IsrProposalOutcome, PeerLiveness, Role, WakeOn};
 use tokio::sync::Notify;
 use util::locks;
 
 pub use self::appending::AckCondition;
+pub(crate) use self::expiring::{Expired, Voter};
 pub use self::log_start::LeaderLogStart;
 pub use self::mirroring::{Copied, TieredBatch};
 pub use self::reading::{FetchResult, PartitionFetch, Reader};
@@ -394,30 +394,6 @@ impl Partition {
         self.set_duty(Duty::ReportEarlierStart, state.later_log_start().is_some());
         (has_changed || truncations.is_some())
             .then_some(CheckpointUpdate { checkpointed: now, truncations })
-    }
-
-    /// Deletes the segments that exceed the retention time or size, and wakes followers so that
-    /// they advance their log start offsets too. Also expires idle producers. `None` once the
-    /// replica is deleted, or while its configuration may be outdated.
-    pub fn enforce_retention(&self, now_ms: i64) -> Option<Result<RetentionResult, StorageError>> {
-        if !self.has_current_config() {
-            return None;
-        }
-        let mut guard = self.lock_and_clear_idle();
-        let log_start_offset = guard.log.as_ref()?.local_start_offset();
-        guard.complete_promotion(&self.disks);
-        let followed = guard.delete_hidden_if_expired(now_ms);
-        let tiered = guard.enforce_local_retention(&self.disks, now_ms);
-        let State { log, replica, .. } = &mut *guard;
-        let log = log.as_mut()?;
-        let removed = tiered.unwrap_or_else(|| {
-            followed.and_then(|()| log.delete_old_segments(now_ms, replica.high_watermark()))
-        });
-        log.expire_producers(now_ms);
-        if log.local_start_offset() != log_start_offset {
-            replica.wake_readers(perform_effect);
-        }
-        Some(removed)
     }
 
     /// Handles DeleteRecords: deletes the records below `offset` (-1 means the high watermark).

@@ -125,6 +125,12 @@ impl Partition {
         if tiered.contains(&fetch.offset) && !fetch.reader.is_follower() {
             return self.fetch_from_tier(&state, fetch, fetched);
         }
+        if matches!(fetch.reader, Reader::Client { .. })
+            && fetch.offset < fetched.log_start_offset
+            && !self.is_log_start_final(&state)
+        {
+            return Err(ReplicaError::NotLeader);
+        }
         let read_committed = fetch.reader.reads_committed();
         if read_committed && let Err(error) = state.check_transaction_state_complete(&self.disks) {
             return Err(if on_follower { ReplicaError::NotLeader } else { error });

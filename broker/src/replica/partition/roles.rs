@@ -57,6 +57,7 @@ impl Partition {
         }
         state.guard.was_compared |= state.halt.is_some() && partition.needs_log_reports();
         state.awaits_log_ends = partition.awaits_log_ends();
+        state.recorded_log_start = partition.states.log.deleted_below;
         state.is_replicated = partition.replicas.len() > 1;
     }
 

@@ -41,6 +41,8 @@ pub(super) struct State {
     pub(super) compacted_offset_max: i64,
     /// The log start offset of this follower's leader, or 0. This log may start earlier.
     pub(super) leader_log_start_offset: i64,
+    /// The log start offset in the metadata, which every later leader applies.
+    pub(super) recorded_log_start: i64,
     pub(super) corruption: CorruptionState,
     /// The log end offset when the active segment's file was last known to be in place.
     pub(super) file_checked_at: i64,
@@ -76,6 +78,7 @@ impl State {
         Self {
             replica: Replica::new(high_watermark, min_isr),
             leader_log_start_offset: 0,
+            recorded_log_start: 0,
             copied_past_purge: 0,
             compacted_offset_max: i64::MAX,
             corruption: CorruptionState::of(&log),

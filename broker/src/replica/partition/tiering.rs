@@ -78,7 +78,7 @@ impl State {
             && disks.tier_store().is_some_and(|it| it.lease.was_confirmed())
     }
 
-    /// Takes the place of ordinary retention if the log has a tier, is to get one, or may have one.
+    /// Takes the place of ordinary retention if the log has a tier, or may have one.
     pub(super) fn enforce_local_retention(
         &mut self,
         disks: &Disks,
@@ -86,10 +86,7 @@ impl State {
     ) -> Option<Result<RetentionResult, StorageError>> {
         let settings = self.tiering.as_ref()?.settings;
         if self.tier().is_none() && !self.has_unverified_tier() {
-            // The tier will start where the leader's log does, and no follower can undo that.
-            let trusted_ms = disks.trusted_ms(now_ms);
-            let log = self.log.as_mut().filter(|_| settings.uploads)?;
-            return Some(log.delete_old_segments(trusted_ms, self.replica.high_watermark()));
+            return None;
         }
         let (high_watermark, unclean_epoch) =
             (self.replica.high_watermark(), self.guard.unclean_epoch());

@@ -90,6 +90,7 @@ impl Fixture {
         let watched = Arc::new(Watched { bucket, has_read: Notify::new() });
         let store = open_store(&settings, watched.clone());
         let ownership = Ownership::new(Arc::new(Services::new(Dependencies {
+            contacts: Default::default(),
             settings: Arc::new(settings),
             cluster_id: CLUSTER.into(),
             membership: broker.membership.clone(),

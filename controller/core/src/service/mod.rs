@@ -79,6 +79,7 @@ pub struct ControllerService {
     pub(crate) collection: RecoveryCollector,
     pub(crate) access: AccessControl,
     pub(crate) settings: Vec<grpc::Setting>,
+    pub(crate) broker_files: crate::broker_files::BrokerFiles,
     /// The log end position of the Apache Kafka (KRaft) metadata that `janus adopt prepare` saved
     /// for import. `None` if nothing was saved, or if this controller has served before.
     pub(crate) adopted: Option<metadata::adopted::LogEnd>,
@@ -534,7 +535,6 @@ impl ControllerService {
         if published.image.brokers.get(&id).is_none_or(|broker| broker.epoch != epoch) {
             return Some(HeartbeatReply { stale_broker_epoch: true, ..Default::default() });
         }
-        self.healing.record_settings(&request);
         let is_current = epoch::from_wire(request.image_epoch) == Some(published.epoch);
         let beat = Heartbeat {
             id,
@@ -551,6 +551,10 @@ impl ControllerService {
             // and must carry a metadata offset that includes any fencing.
             self.submit_and_wait(&self.urgent, Vec::new()).await.ok()?;
             self.heartbeats.release_held_responses(id, revival);
+        }
+        // Before the broker is unfenced, so that its file counts from its first record on.
+        if let Some(command) = self.broker_files.record(&request, &published.image) {
+            self.submit_and_wait(&self.urgent, vec![command]).await.ok();
         }
         let action = self.heartbeats.required_action(&beat, &published.image, &self.live.borrow());
         match action {

@@ -64,7 +64,6 @@ impl ControllerService {
             return Ok(SubmitReply { outcomes, ..Default::default() });
         }
         self.attach_feature_level_reports(&published.image, &mut commands).await;
-        self.healing.warn_of_harmful_assignment(&published.image, &commands);
         let build = features::from_wire(request.build);
         let registering: Vec<_> = commands.iter().filter_map(Server::registered_by).collect();
         let submitted = commands.len();

@@ -11,7 +11,6 @@
 //! replica only once its replacement is in sync. Nothing else is persisted. Each round plans from
 //! the current metadata, so it also revisits the moves in progress.
 
-mod deletion;
 mod expiry;
 mod fencing;
 mod losses;
@@ -29,7 +28,6 @@ pub use planner::{
     throttles,
 };
 
-pub use self::deletion::StaticSettings;
 pub use self::expiry::{ConfigExpiry, leftover_throttles};
 pub use self::fencing::FencingTimes;
 use self::losses::{LossTracker, LostReplica};
@@ -57,7 +55,6 @@ pub struct Observation {
     pub fenced_for: BTreeMap<BrokerId, Duration>,
     /// The result of the survey that an earlier step asked for, once it is complete.
     pub usage: Option<UsageReports>,
-    pub settings: StaticSettings,
     /// A monotonic time.
     pub now: Duration,
 }
@@ -93,8 +90,6 @@ pub struct Healer {
     is_growth_blocked: bool,
     /// The replicas that the last round could not replace.
     blocked: BTreeMap<(TopicPartition, BrokerId), Obstacle>,
-    /// The targets of the moves that healing has planned, and that may be in progress.
-    healing_targets: BTreeMap<TopicPartition, Vec<BrokerId>>,
 }
 
 impl Healer {
@@ -102,33 +97,13 @@ impl Healer {
     pub fn step(&mut self, seen: &Observation) -> Step {
         let lost = self.losses.update(seen);
         self.has_surveyed |= seen.usage.is_some();
-        let mut step = self.plan(seen, &lost);
-        // Even a pause does not let a move go on that would lose data.
-        let cancellations = self.cancel_harmful_moves(seen);
-        if !cancellations.is_empty() {
-            (step.plan, self.idle_round) = (cancellations, None);
-        }
+        let step = self.plan(seen, &lost);
         self.is_growth_blocked &= self.losses.partitions_growable() > 0;
         Step { is_growth_blocked: self.is_growth_blocked, ..step }
     }
 
-    /// Cancels the planned moves whose target would delete data, because settings have changed.
-    fn cancel_harmful_moves(&mut self, seen: &Observation) -> MovePlan {
-        let image = &seen.image;
-        if self.losses.partitions_moving() == 0 {
-            return MovePlan::default();
-        }
-        // A partition keeps its explicit assignment when it is healed.
-        let is_planned = |it: &Partition| {
-            let target = self.healing_targets.get(&it.id);
-            !it.states.is_explicit && (seen.options.moves_replicas() || it.follows_cluster())
-                || target.is_some_and(|target| it.target_replicas().eq(target.iter().copied()))
-        };
-        moves::cancel_harmful(image, &seen.settings.rules(image), is_planned)
-    }
-
     fn plan(&mut self, seen: &Observation, lost: &[LostReplica]) -> Step {
-        let Observation { options, image, settings, now, .. } = seen;
+        let Observation { options, image, now, .. } = seen;
         if let Some(status) = find_pause(seen, lost) {
             self.is_growth_blocked = true;
             return Step { status, ..Step::default() };
@@ -142,20 +117,14 @@ impl Healer {
         let mut step = Step::default();
         match &seen.usage {
             Some(usage) => {
-                let rules = settings.rules(image);
-                (step.plan, self.blocked) = moves::heal(image, usage, &rules, lost);
-                let is_moving =
-                    |id: &_| image.partitions.get(id).is_some_and(|it| it.is_reassigning());
-                self.healing_targets.retain(|id, _| is_moving(id));
-                self.healing_targets.extend(step.plan.targets());
-                // The others can wait until every broker has said what it deletes. Healing cannot.
-                if growable > 0 && step.plan.is_empty() && settings.are_complete(image) {
-                    step.plan = moves::grow(image, usage, &rules, moving);
+                (step.plan, self.blocked) = moves::heal(image, usage, lost);
+                if growable > 0 && step.plan.is_empty() {
+                    step.plan = moves::grow(image, usage, moving);
                     self.is_growth_blocked = step.plan.is_empty() && moving == 0;
                 }
-                if balances && step.plan.is_empty() && settings.are_complete(image) {
+                if balances && step.plan.is_empty() {
                     let moves_max = options.balancing_moves_max.saturating_sub(moving);
-                    step.plan = moves::balance(image, usage, &rules, moves_max);
+                    step.plan = moves::balance(image, usage, moves_max);
                 }
                 self.idle_round = step.plan.is_empty().then_some(round);
             }

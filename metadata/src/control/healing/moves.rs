@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use planner::throttles::{self, Ownership};
-use planner::{DeletionRules, LeavingReplica, Placement, ReplicaLayout};
+use planner::{LeavingReplica, Placement, ReplicaLayout};
 
 use super::expiry::alter_configs;
 use super::losses::LostReplica;
@@ -39,10 +39,6 @@ impl MovePlan {
     /// The name for the audit log.
     pub fn requester(&self) -> &'static str {
         self.requester
-    }
-
-    pub(super) fn targets(&self) -> impl Iterator<Item = (TopicPartition, Vec<BrokerId>)> {
-        self.moves.iter().filter_map(|(it, target)| Some((it.id.clone(), target.clone()?)))
     }
 
     /// Removes one batch of moves from the plan. Returns the commands for those whose brokers,
@@ -104,9 +100,9 @@ struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    fn of(image: &'a ClusterImage, usage: &UsageReports, rules: &DeletionRules) -> Self {
-        let (brokers, deletion) = (brokers_for_placement(image), rules.clone());
-        let mut layout = ReplicaLayout { brokers, deletion, ..ReplicaLayout::default() };
+    fn of(image: &'a ClusterImage, usage: &UsageReports) -> Self {
+        let brokers = brokers_for_placement(image);
+        let mut layout = ReplicaLayout { brokers, ..ReplicaLayout::default() };
         for id in image.brokers.keys() {
             match usage.get(id) {
                 Some(report) => layout.brokers.set_disk(*id, report.disk),
@@ -159,7 +155,6 @@ impl<'a> Cluster<'a> {
 pub(super) fn heal(
     image: &ClusterImage,
     usage: &UsageReports,
-    rules: &DeletionRules,
     lost: &[LostReplica],
 ) -> (MovePlan, BTreeMap<(TopicPartition, BrokerId), Obstacle>) {
     let mut due = Vec::from_iter(lost.iter().filter(|it| it.is_due()));
@@ -168,7 +163,7 @@ pub(super) fn heal(
     }
     // Heal the partitions with the smallest ISR first, in case disk space runs out.
     due.sort_by_key(|it| it.partition.isr.len());
-    let (cluster, mut blocked) = (Cluster::of(image, usage, rules), BTreeMap::new());
+    let (cluster, mut blocked) = (Cluster::of(image, usage), BTreeMap::new());
     let mut replicas = Vec::new();
     for LostReplica { partition, broker, .. } in due {
         let id = &partition.id;
@@ -199,7 +194,6 @@ pub(super) fn heal(
         let obstacle = match (silent.iter().find(|it| !partition.replicas.contains(it)), obstacle) {
             (Some(broker), _) => Obstacle::NoUsage(*broker),
             (None, planner::Obstacle::NoBroker) => Obstacle::NoBroker(id.clone()),
-            (None, planner::Obstacle::DeletesMore(reason)) => Obstacle::DeletesMore(reason),
             (None, planner::Obstacle::NoSpace { .. }) => Obstacle::NoSpace(id.clone()),
         };
         blocked.insert((id, replica.broker), obstacle);
@@ -212,13 +206,8 @@ pub(super) fn heal(
 }
 
 /// Plans to add replicas to the partitions that follow the cluster, beside `moving` other moves.
-pub(super) fn grow(
-    image: &ClusterImage,
-    usage: &UsageReports,
-    rules: &DeletionRules,
-    moving: usize,
-) -> MovePlan {
-    let cluster = Cluster::of(image, usage, rules);
+pub(super) fn grow(image: &ClusterImage, usage: &UsageReports, moving: usize) -> MovePlan {
+    let cluster = Cluster::of(image, usage);
     let growing = cluster.positions(|at, it| can_grow(image, it) && cluster.has_size(at));
     let starts_max = HEALING_MOVES_MAX.saturating_sub(moving);
     let moves = planner::grow(&cluster.layout, &growing, FULL_REPLICATION_FACTOR, starts_max);
@@ -228,17 +217,12 @@ pub(super) fn grow(
 
 /// Plans at most `moves_max` moves of partitions that are in sync, and have no explicit assignment
 /// and no overdue upload. Once no replica needs to move, it evens out their preferred leaders.
-pub(super) fn balance(
-    image: &ClusterImage,
-    usage: &UsageReports,
-    rules: &DeletionRules,
-    moves_max: usize,
-) -> MovePlan {
+pub(super) fn balance(image: &ClusterImage, usage: &UsageReports, moves_max: usize) -> MovePlan {
     // Without one broker's sizes, the others would seem emptier than they are.
     if moves_max == 0 || brokers_without_report(image, usage).next().is_some() {
         return MovePlan::default();
     }
-    let cluster = Cluster::of(image, usage, rules);
+    let cluster = Cluster::of(image, usage);
     let is_upload_overdue = |it: &Partition| {
         let report = it.leader.and_then(|id| usage.get(&id)).zip(image.topics.get(&it.id.topic));
         report.is_some_and(|(report, topic)| {
@@ -258,29 +242,4 @@ pub(super) fn balance(
     }
     let moves = moves.into_iter().filter_map(|it| cluster.planned_move(it)).collect();
     MovePlan { moves, requester: "balancing", image: image.clone() }
-}
-
-/// Plans to cancel the moves for which `is_planned` holds, and that copy to a broker which would
-/// delete data of the partition.
-pub(super) fn cancel_harmful(
-    image: &ClusterImage,
-    rules: &DeletionRules,
-    is_planned: impl Fn(&Partition) -> bool,
-) -> MovePlan {
-    if !rules.brokers_differ() {
-        return MovePlan::default();
-    }
-    let is_harmful = |it: &Partition| {
-        let mut original = it.replicas.to_vec();
-        original.retain(|id| !it.adding_replicas.contains(id));
-        // Without an original replica in the ISR, a cancellation would need an unclean election.
-        original.iter().any(|id| it.isr.contains(id))
-            && it
-                .adding_replicas
-                .iter()
-                .any(|id| rules.check(&it.id.topic, &original, *id).is_err())
-    };
-    let moving = image.partitions.values().filter(|it| !it.adding_replicas.is_empty());
-    let moves = moving.filter(|it| is_planned(it) && is_harmful(it)).map(|it| (it.clone(), None));
-    MovePlan { moves: moves.collect(), requester: "retention check", image: image.clone() }
 }

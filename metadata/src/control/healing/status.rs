@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use planner::DeletesMore;
 use util::words::plain_count_with_noun;
 
 use super::losses::LostReplica;
@@ -48,8 +47,6 @@ pub enum Obstacle {
     NoBroker(TopicPartition),
     #[error("{0} does not fit on any suitable broker; free disk space, or add a broker")]
     NoSpace(TopicPartition),
-    #[error("{0}; give the brokers the same setting, or set it on the topic")]
-    DeletesMore(DeletesMore),
 }
 
 impl Status {

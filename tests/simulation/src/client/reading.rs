@@ -110,6 +110,8 @@ impl Client {
                 self.positions.insert(place, first);
                 let mut evidence = self.evidence.borrow_mut();
                 evidence.record_fetch(self.number, (topic, from), &[], true);
+                let log = evidence.partition_entry(topic, from);
+                log.expired_below = log.expired_below.max(first);
                 if self.number == LAST_READER {
                     // Retention advanced the log start offset during the final read. Drop the
                     // records below it.

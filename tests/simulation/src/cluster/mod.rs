@@ -191,6 +191,8 @@ pub struct Cluster {
     folder: PathBuf,
     /// The scenario's `key=value` settings, which apply to every server.
     settings: Vec<String>,
+    /// The settings of single brokers, each with the broker's node.
+    broker_settings: Vec<(usize, String)>,
     terminations: BTreeMap<NodeId, oneshot::Sender<()>>,
 }
 
@@ -242,6 +244,12 @@ impl Cluster {
                 .map(|it| format!("{}={}", it.key, it.value))
                 .chain(secret::write_secret_if_needed(history, folder))
                 .collect(),
+            broker_settings: Vec::from_iter(
+                history
+                    .broker_settings
+                    .iter()
+                    .map(|(number, it)| (number - 1, format!("{}={}\n", it.key, it.value))),
+            ),
             terminations: BTreeMap::new(),
             broker_starts: Vec::new(),
         };
@@ -447,6 +455,8 @@ impl Cluster {
             bootstrap.join(","),
             zookeeper::SESSION_TIMEOUT_MS,
         );
+        let of_broker = self.broker_settings.iter().filter(|it| it.0 == node);
+        let text = of_broker.fold(text, |text, (_, line)| text + line);
         let file = self.folder.join(format!("node-{id}.properties"));
         std::fs::write(&file, text).expect("a file in memory");
         match ServerConfig::load(role, &file, &self.settings, std::iter::empty()) {

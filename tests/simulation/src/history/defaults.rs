@@ -83,7 +83,12 @@ pub(super) fn use_defaults(
     // The controller picks the leaders of a topic without an assignment, but many faults aim at them.
     let aims_at_leaders = matches!(
         family,
-        Some(FaultFamily::AnyByte | FaultFamily::BadSector | FaultFamily::IdleEpochs)
+        Some(
+            FaultFamily::AnyByte
+                | FaultFamily::BadSector
+                | FaultFamily::IdleEpochs
+                | FaultFamily::Retention
+        )
     );
     if aims_at_leaders || history.brokers > DEFAULT_FACTOR_MAX || rng.one_in(4) {
         return;

@@ -46,6 +46,8 @@ pub enum FaultFamily {
     Tier,
     /// The threads of a streams application join and leave while servers and links fail.
     Streams,
+    /// Brokers' clocks or files differ, or a follower misses a lowered retention. Then leaders fail.
+    Retention,
 }
 
 impl FaultFamily {
@@ -70,6 +72,7 @@ impl FaultFamily {
         Self::Outage,
         Self::Tier,
         Self::Streams,
+        Self::Retention,
     ];
 
     /// The mutants that this family's seeds must detect.
@@ -140,6 +143,9 @@ impl FaultFamily {
                 Mutant::IgnoreOwner,
             ],
             Self::Streams => &[Mutant::AssignTaskBeforeRevocation, Mutant::AcceptFormerTaskOwner],
+            Self::Retention => {
+                &[Mutant::ExpireAlone, Mutant::KeepOwnDefaults, Mutant::FollowAnyDeletion]
+            }
         }
     }
 
@@ -168,6 +174,7 @@ impl FaultFamily {
             Self::Outage => &["unclean-recovery"],
             Self::Tier => &["read-from-tier"],
             Self::Streams => &["task-revoked", "standby-task"],
+            Self::Retention => &["clock", "terminate"],
         }
     }
 }

@@ -158,6 +158,9 @@ fn generate_scenario(
         true if family == Some(FaultFamily::Queue) => queues::generate(&mut first, seed),
         true if family == Some(FaultFamily::Mirror) => mirrors::generate(&mut first, seed),
         true if family == Some(FaultFamily::Outage) => outages::generate(&mut first, seed),
+        true if family == Some(FaultFamily::Retention) => {
+            super::retention::generate(&mut first, seed)
+        }
         true if family == Some(FaultFamily::Tier) => {
             tiers::generate(&mut first, seed, is_recommended)
         }

@@ -22,6 +22,7 @@ mod mirror;
 mod mirrors;
 mod outages;
 mod queues;
+mod retention;
 mod situations;
 mod storage;
 mod storage_text;
@@ -73,6 +74,8 @@ pub struct History {
     pub late_brokers: Vec<LateBroker>,
     /// Additional broker settings.
     pub settings: Vec<Setting>,
+    /// The settings of single brokers, each with the broker's number.
+    pub broker_settings: Vec<(usize, Setting)>,
     /// The topics that exist at time 0.
     pub topics: Vec<Topic>,
     pub mirror: Option<MirrorSpec>,

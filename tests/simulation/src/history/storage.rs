@@ -163,6 +163,7 @@ impl FamilyParameters {
             | FaultFamily::Queue
             | FaultFamily::Mirror
             | FaultFamily::Outage
+            | FaultFamily::Retention
             | FaultFamily::Streams => any,
             FaultFamily::Tier => Self {
                 kinds: &[

@@ -6,6 +6,7 @@
 //! seed 7
 //! controllers 1
 //! set log.cleaner.backoff.ms 1000
+//! file broker-2 set log.retention.ms -1
 //! topic t partitions 1 replicas 1,2,3 set segment.ms 1000
 //! client idempotent
 //!   produce t/0 records 1 bytes 100 times 50 pause 10
@@ -52,6 +53,9 @@ impl Display for History {
             writeln!(f, "late {} until {until_ms}", Machine::Broker(*number))?;
         }
         self.settings.iter().try_for_each(|setting| writeln!(f, "{setting}"))?;
+        for (number, setting) in &self.broker_settings {
+            writeln!(f, "file {} {setting}", Machine::Broker(*number))?;
+        }
         for topic in &self.topics {
             write!(f, "topic {} partitions {}", topic.name, topic.partitions)?;
             if !topic.replicas.is_empty() {
@@ -303,6 +307,13 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
             history.late_brokers.push(LateBroker { number, until_ms });
         }
         "set" => history.settings.push(words.setting()?),
+        "file" => {
+            let (Machine::Broker(number), true) = (words.read()?, words.consume_keyword("set"))
+            else {
+                return Err("expected a broker, and then `set`".into());
+            };
+            history.broker_settings.push((number, words.setting()?));
+        }
         "topic" => {
             let name = words.read()?;
             let partitions = words.read_after_keyword("partitions")?;

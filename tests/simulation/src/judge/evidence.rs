@@ -138,6 +138,8 @@ pub struct PartitionEvidence {
     pub trimmed_to: i64,
     /// The highest such offset that was acknowledged.
     pub deleted_below: i64,
+    /// The highest log start offset that a broker has reported for a fetch below it.
+    pub expired_below: i64,
     /// When the partition's last record was acknowledged.
     pub last_written: Time,
     /// The highest end offset that ListOffsets has returned.
@@ -210,6 +212,7 @@ impl CheckerEvidence {
                 found_all: false,
                 trimmed_to: 0,
                 deleted_below: 0,
+                expired_below: 0,
                 last_written: 0,
                 latest: 0,
                 first_seen: now(),

@@ -91,13 +91,7 @@ fn missing_from_all_disks(
 /// The committed records that neither retention nor compaction may remove.
 fn must_be_retained(log: &PartitionEvidence, history: &History) -> BTreeSet<CommittedRecord> {
     let policy = CleanupPolicy::of(history, &log.partition.topic);
-    // Only a broker with a wrong clock applies such a retention time, and only to its own replica.
-    let outlasts_run = history.topic(&log.partition.topic).is_some_and(|topic| {
-        let retention_ms = topic.setting("retention.ms").and_then(|it| it.parse::<u64>().ok());
-        retention_ms >= Some(History::LONG_RETENTION_MS)
-            && topic.setting("retention.bytes").is_none()
-    });
-    if policy.expires && !outlasts_run || policy.compacts {
+    if policy.expires || policy.compacts {
         return BTreeSet::new();
     }
     let committed = log.committed.iter().map(|(offset, number)| (*offset, *number));

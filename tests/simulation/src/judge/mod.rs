@@ -51,7 +51,7 @@ pub use tiers::{TierChecker, check_needless_strays, find_unfinished_tier};
 pub use transactions::{LogId, ObservedRead, Transaction, TransactionalWrite, check_transactions};
 pub use users::{Access, check_users};
 
-use crate::history::{ClientOperation, History};
+use crate::history::{ClientOperation, History, Setting};
 use evidence::PartitionEvidence;
 
 /// A violated invariant.
@@ -86,12 +86,19 @@ impl CleanupPolicy {
             });
         let created = history.topic(topic).into_iter().flat_map(|it| &it.settings);
         created.chain(altered).fold(Self::default(), |policy, setting| Self {
-            expires: policy.expires
-                || setting.key.starts_with("retention.") && setting.value != "-1",
+            expires: policy.expires || can_expire(setting),
             compacts: policy.compacts
                 || setting.key == "cleanup.policy" && setting.value.contains("compact"),
         })
     }
+}
+
+/// Whether records reach the limit of this topic setting during a run. One wrong clock must not
+/// change that.
+fn can_expire(Setting { key, value }: &Setting) -> bool {
+    let outlasts_run = key == "retention.ms"
+        && value.parse().is_ok_and(|it: u64| it >= History::LONG_RETENTION_MS);
+    key.starts_with("retention.") && value != "-1" && !outlasts_run
 }
 
 /// Checks the clients' results after the final read.
@@ -134,12 +141,18 @@ fn check_history_anomalies(
     }
 }
 
-/// Checks that no record is served below the offset of an acknowledged DeleteRecords request.
+/// Checks that no record is served below the offset of an acknowledged DeleteRecords request, or
+/// below a log start offset that a client has seen.
 fn check_deleted_records_stay_deleted(log: &PartitionEvidence, evidence: &mut CheckerEvidence) {
     if let Some((offset, _)) = log.found.range(..log.deleted_below).next() {
         let (partition, end) = (&log.partition, log.deleted_below);
         let what = format!("{partition} serves offset {offset}, but was deleted below {end}");
         evidence.report_violation("undeleted", partition, what);
+    } else if let Some((offset, _)) = log.found.range(..log.expired_below).next() {
+        let (partition, end) = (&log.partition, log.expired_below);
+        let what =
+            format!("{partition} serves offset {offset}, but a client saw it start at {end}");
+        evidence.report_violation("unexpired", partition, what);
     }
 }
 

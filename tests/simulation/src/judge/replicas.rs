@@ -65,8 +65,8 @@ pub fn check_replicas_match(
             .collect();
         let Some(start) = log.found.keys().next() else { continue };
         let mut first = match CleanupPolicy::of(history, name).expires || history.is_tiered(name) {
-            // Start at the highest log start offset, because each replica applies retention
-            // independently.
+            // Start at the highest log start offset, because the replicas' segments end at
+            // different offsets.
             true => {
                 let starts = replicas.iter().filter_map(|(_, it)| it.range(start..).next());
                 // Take the first segment's base offset into account, because a truncation can leave

@@ -10,8 +10,8 @@ use serde_json::json;
 use util::words::{self, plain_count_with_noun};
 
 use super::reassigning::{
-    ThrottleArgs, add_disks_and_settings_or_warn, format_placement, plan_json, show_progress,
-    warn_of_avoided_brokers, warn_of_deleting_targets, warn_of_fewer_racks,
+    ThrottleArgs, add_disks_or_warn, format_placement, plan_json, show_progress,
+    warn_of_fewer_racks,
 };
 use super::status;
 use crate::arguments::GlobalOptions;
@@ -162,7 +162,7 @@ impl Drain {
         let output = common.output();
         let mut client = common.connect().await?;
         let mut layout = client.fetch_replica_layout(None).await?;
-        add_disks_and_settings_or_warn(&output, &mut client, &mut layout).await;
+        add_disks_or_warn(&output, &mut client, &mut layout).await;
         let plan = admin_client::placement::drain(&layout, self.id)?;
         // Fail if the broker does not exist. Otherwise a mistyped ID would give an empty plan and
         // look like a successful drain.
@@ -170,8 +170,6 @@ impl Drain {
         {
             bail!("broker {} does not exist; run `janus brokers list` to list brokers", self.id);
         }
-        warn_of_avoided_brokers(&output, &layout);
-        warn_of_deleting_targets(&output, &layout, &plan);
         warn_of_fewer_racks(&output, &layout, &plan);
         if self.dry_run {
             let bytes: u64 = plan.iter().map(|it| layout.bytes_to_copy(it)).sum();

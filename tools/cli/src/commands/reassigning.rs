@@ -1,10 +1,8 @@
 //! Helpers for the commands that reassign partitions: the `--throttle` flag, and plan and progress
 //! output.
 
-use std::collections::BTreeMap;
-
 use admin_client::placement::Placement;
-use admin_client::{Client, MoveProgress, ReplicaLayout, UnreadBrokers};
+use admin_client::{Client, MoveProgress, ReplicaLayout};
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -34,51 +32,14 @@ pub(super) fn parse_rate(text: &str) -> Result<u64, UsageError> {
     })
 }
 
-pub(super) async fn add_disks_and_settings_or_warn(
+pub(super) async fn add_disks_or_warn(
     output: &Output,
     client: &mut Client,
     layout: &mut ReplicaLayout,
-) -> UnreadBrokers {
-    let unread = client.add_disks_and_settings(layout).await;
-    if !unread.disks.is_empty() {
-        output.warn(format!("cannot read the partition sizes on {}", brokers(&unread.disks)));
-    }
-    if !unread.settings.is_empty() {
-        let effect = match unread.are_avoided {
-            true => "only --to moves replicas there",
-            false => {
-                "without DescribeConfigs on the cluster, a replica may move to a shorter retention"
-            }
-        };
-        output.warn(format!("cannot read the settings of {}; {effect}", brokers(&unread.settings)));
-    }
-    unread
-}
-
-/// Names each broker that a plan avoids for some partition, because it would delete its data.
-pub(super) fn warn_of_avoided_brokers(output: &Output, layout: &ReplicaLayout) {
-    for id in layout.brokers.available() {
-        let mut reasons =
-            (0..layout.partitions.len()).filter_map(|at| layout.check_target(at, id).err());
-        if let Some(first) = reasons.next() {
-            let partitions = plain_count_with_noun(1 + reasons.count(), "partition");
-            output.warn(format!("{first}; the plan avoids it for {partitions}"));
-        }
-    }
-}
-
-/// Names each broker that the user has chosen although it will delete data.
-pub(super) fn warn_of_deleting_targets(
-    output: &Output,
-    layout: &ReplicaLayout,
-    moves: &[Placement],
 ) {
-    let reasons = moves.iter().flat_map(|it| {
-        let index = layout.index_of(&it.topic, it.partition);
-        it.replicas.iter().filter_map(move |id| layout.check_target(index?, *id).err())
-    });
-    for reason in BTreeMap::from_iter(reasons.map(|it| (it.broker, it))).into_values() {
-        output.warn(reason.to_string());
+    let unread = client.add_disks(layout).await;
+    if !unread.is_empty() {
+        output.warn(format!("cannot read the partition sizes on {}", brokers(&unread)));
     }
 }
 

@@ -16,8 +16,8 @@ use util::words::{bytes, plain_count_with_noun};
 use super::replication_factor::FactorChange;
 use crate::arguments::GlobalOptions;
 use crate::commands::reassigning::{
-    ThrottleArgs, add_disks_and_settings_or_warn, format_placement, plan_json, show_progress,
-    warn_of_avoided_brokers, warn_of_deleting_targets, warn_of_fewer_racks,
+    ThrottleArgs, add_disks_or_warn, format_placement, plan_json, show_progress,
+    warn_of_fewer_racks,
 };
 use crate::output::{Output, Table};
 
@@ -139,7 +139,7 @@ impl Move {
             return self.cancel(common, &mut client, &layout).await;
         }
         if self.list {
-            client.add_disks_and_settings(&mut layout).await;
+            client.add_disks(&mut layout).await;
             return list_moves(&output, &layout);
         }
         if self.release {
@@ -165,7 +165,7 @@ impl Move {
                 self.to.len()
             ));
         }
-        let unread = add_disks_and_settings_or_warn(&output, &mut client, &mut layout).await;
+        add_disks_or_warn(&output, &mut client, &mut layout).await;
         let (mut moves, origin) = match (factor, self.balance) {
             (Some(factor), _) => (placement::resize(&layout, factor)?, Origin::Balance),
             (None, true) => (placement::balance(&layout), Origin::Balance),
@@ -178,13 +178,8 @@ impl Move {
             ),
             None => None,
         };
-        check_target_brokers(&layout, &moves, &unread.settings)?;
+        check_target_brokers(&layout, &moves)?;
         warn_of_fewer_racks(&output, &layout, &moves);
-        if origin == Origin::Balance
-            && factor.is_none_or(|_| moves.iter().any(|it| !layout.brokers_added_by(it).is_empty()))
-        {
-            warn_of_avoided_brokers(&output, &layout);
-        }
         if self.balance {
             for id in layout.brokers_down() {
                 output.warn(format!(
@@ -200,7 +195,6 @@ impl Move {
                 .filter(|it| !planned.contains(&it.name()))
                 .cloned(),
         );
-        warn_of_deleting_targets(&output, &layout, &moves);
         if !self.dry_run {
             let progress = output.start_spinner("reassigning");
             client.wait_policy = common.wait_policy(&progress);
@@ -301,9 +295,8 @@ fn list_moves(output: &Output, layout: &ReplicaLayout) -> Result<()> {
 }
 
 /// Rejects duplicate or cordoned target brokers up front. The controller validates each partition
-/// separately, so it would apply part of an invalid plan. The `unread` brokers are unavailable only to
-/// the planner.
-fn check_target_brokers(layout: &ReplicaLayout, moves: &[Placement], unread: &[i32]) -> Result<()> {
+/// separately, so it would apply part of an invalid plan.
+fn check_target_brokers(layout: &ReplicaLayout, moves: &[Placement]) -> Result<()> {
     for planned in moves {
         if BTreeSet::from_iter(&planned.replicas).len() < planned.replicas.len() {
             bail!("--to names a broker more than once");
@@ -312,10 +305,7 @@ fn check_target_brokers(layout: &ReplicaLayout, moves: &[Placement], unread: &[i
         // progress is about to remove it.
         let leaving = layout.leaving.get(&planned.name());
         for id in layout.brokers_added_by(planned) {
-            if !layout.brokers.is_available(id)
-                && !unread.contains(&id)
-                && leaving.is_none_or(|it| !it.contains(&id))
-            {
+            if !layout.brokers.is_available(id) && leaving.is_none_or(|it| !it.contains(&id)) {
                 bail!(
                     "broker {id} is cordoned; choose another, or run `janus brokers uncordon {id}`"
                 );
