@@ -37,6 +37,8 @@ pub struct LogSummary {
     pub size_bytes: u64,
     /// The base offset of the last segment.
     pub active_base_offset: i64,
+    /// Whether the disk cannot return the bytes after the last intact batch, so the end is unknown.
+    pub has_unreadable_end: bool,
 }
 
 impl LogSummary {
@@ -50,17 +52,20 @@ impl LogSummary {
             last_epoch: None,
             size_bytes: segments.iter().map(|it| it.1).sum(),
             active_base_offset,
+            has_unreadable_end: false,
         };
         let Some(last) = segments.iter().rfind(|it| it.1 > 0) else { return Ok(summary) };
         // The segments can be readable although the other files are not.
         let deleted = deleted_offset(directory, segments[0]).unwrap_or(0);
-        let mut scan = scan(directory, *last)?;
+        let (mut scan, mut intact_end) = (scan(directory, *last)?, 0);
         while let Some(item) = scan.next()? {
-            if let ScanItem::Batch(_, header, _) = item {
+            if let ScanItem::Batch(position, header, batch) = item {
+                intact_end = position + batch.len() as u32;
                 summary.end_offset = summary.end_offset.max(header.next_offset());
                 summary.last_epoch = Some(header.partition_leader_epoch);
             }
         }
+        summary.has_unreadable_end = scan.check_was_readable_from(intact_end).is_err();
         summary.start_offset = summary.start_offset.max(deleted.min(summary.end_offset));
         Ok(summary)
     }
@@ -366,6 +371,7 @@ impl Log {
             last_epoch: self.epoch_of(self.log_end_offset - 1),
             size_bytes: self.size_bytes(),
             active_base_offset: self.active_base_offset(),
+            has_unreadable_end: false,
         }
     }
 

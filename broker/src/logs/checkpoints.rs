@@ -46,7 +46,7 @@ impl CheckpointOffsets {
     /// Like [`Self::UNCOPIED`], for a log that may be in the missing log directory `id`. It has no
     /// meaning once that directory is back, with its own record of the logs.
     pub(super) fn while_missing(id: Uuid) -> Self {
-        let fingerprint = (id.as_u64_pair().1 >> 8).cast_signed();
+        let fingerprint = (id.as_u64_pair().1 % (1 << 62)).cast_signed();
         Self { recovery_point: Self::UNCOPIED.recovery_point - 1 - fingerprint, ..Self::LOST }
     }
 

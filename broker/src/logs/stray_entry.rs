@@ -134,6 +134,8 @@ impl StrayEntry {
         let summary = LogSummary::read(&path).unwrap_or_default();
         let reason = match part.is_some() || may_be_suffix && summary.start_offset > 0 {
             true => StrayReason::Truncated,
+            // A full disk has no space for the description of a log that failed to open.
+            false if summary.has_unreadable_end => StrayReason::Corrupt,
             false => StrayReason::Unknown,
         };
         let checkpointed = CheckpointOffsets::without_checkpoint(&summary);

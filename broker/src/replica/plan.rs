@@ -330,12 +330,12 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_configuration_applies_to_all_topics_of_that_broker() {
+    fn the_configuration_of_any_broker_applies_to_all_topics() {
         let all = "ConfigureThrottles, ConfigureBroker, ConfigureTopics(All), LowerMinIsr, ";
         for (resource, expected) in [
             (ConfigResource::BrokerDefault, all),
-            (ConfigResource::Broker(1), all),
-            (ConfigResource::Broker(2), ""),
+            (ConfigResource::Broker(2), all),
+            (ConfigResource::Group("g".into()), ""),
         ] {
             let record = Record::Config(Config { resource, values: Default::default() });
             let steps = Broker::default().plan(&ClusterImage::default(), &[record]);

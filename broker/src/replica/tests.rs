@@ -653,8 +653,8 @@ async fn a_follower_frees_its_space_when_its_own_retention_agrees() {
 }
 
 #[tokio::test]
-async fn a_follower_that_cannot_continue_keeps_unexpired_records_as_a_stray() {
-    for (ordered, strays) in [(0, vec![(0, 10)]), (4, vec![(4, 10)]), (20, vec![])] {
+async fn a_follower_that_cannot_continue_retires_its_unexpired_records() {
+    for (ordered, retired) in [(0, vec![(0, 10)]), (4, vec![(4, 10)]), (20, vec![])] {
         let root = tempdir().unwrap();
         let broker = follower_of_emptied_leader(root.path(), 0).await;
         let (partition, start) =
@@ -663,6 +663,6 @@ async fn a_follower_that_cannot_continue_keeps_unexpired_records_as_a_stray() {
         partition.reset_log_or_halt(0, start).unwrap();
         assert_eq!(broker.high_watermark_and_log_end(), (20, 20));
         assert_eq!(partition.log_start_for_followers().unwrap().ordered, ordered);
-        assert_eq!(Vec::from_iter(broker.strays().iter().map(|it| (it.1, it.2))), strays);
+        assert_eq!(Vec::from_iter(broker.retired().iter().map(|it| (it.1, it.2))), retired);
     }
 }
