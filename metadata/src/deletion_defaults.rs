@@ -5,12 +5,12 @@
 //!
 //! - Only values that someone has set count, and the one that keeps most applies.
 //! - If cleanup policies differ, the previous one stays. Without one, nothing is cleaned.
-//! - Once topics exist, one of several brokers cannot make the cluster keep less than the built-in
-//!   default does. That takes the key in a second file.
-//! - A value outlives the last broker that has set it.
+//! - Once topics exist, the first value of a key must be in every file to keep less than the built-in
+//!   default, on which the other brokers have run. A later value must be in two files for that.
+//! - The value of a removed broker counts until every file has the key.
 //!
-//! A dynamic default overrides the result. A dynamic value of one broker counts like any other
-//! broker's value.
+//! A dynamic default overrides the result. Dynamic values of single brokers are combined in the same
+//! way, but by each broker, because they are in the metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +32,8 @@ pub type Files = BTreeMap<BrokerId, Values>;
 struct Published {
     /// Without the brokers that set nothing.
     files: Files,
+    /// The values that are in force because removed brokers had set them.
+    inherited: Values,
     /// The keys that are not here have their built-in values.
     values: Values,
 }
@@ -50,10 +52,11 @@ impl Published {
     /// broker deletes only what both values delete.
     fn value_for(&self, key: &'static str, broker: BrokerId, own: Option<&String>) -> String {
         let value = self.value(key);
-        match own.filter(|own| self.files.get(&broker).and_then(|it| it.get(key)) != Some(own)) {
-            Some(own) => keeping_most(key, [&*value, own]).unwrap_or(NO_CLEANUP).to_owned(),
-            None => value,
+        if self.files.get(&broker).and_then(|it| it.get(key)) == own {
+            return value;
         }
+        let own = own.cloned().unwrap_or_else(|| built_in(key));
+        keeping_most(key, [&*value, &*own]).unwrap_or(NO_CLEANUP).to_owned()
     }
 }
 
@@ -61,33 +64,43 @@ fn values_of<'a>(files: &'a Files, key: &str) -> BTreeMap<BrokerId, &'a str> {
     files.iter().filter_map(|(id, values)| Some((*id, &**values.get(key)?))).collect()
 }
 
-/// The cluster's value of `key` once the brokers' files are `files`.
+/// The value of `key` that removed brokers leave behind once the brokers' files are `files`.
+fn inherit(image: &ClusterImage, key: &str, before: &Published, files: &Files) -> Option<String> {
+    let (old, new) = (values_of(&before.files, key), values_of(files, key));
+    let is_of_removed = |value: &&String| {
+        old.iter().any(|(id, it)| *it == *value && !image.brokers.contains_key(id))
+    };
+    let value = before.values.get(key).filter(is_of_removed).or(before.inherited.get(key))?;
+    // If the files had the value too, a user can change it there.
+    let is_in_a_file =
+        before.inherited.get(key) != Some(value) && new.values().any(|it| it == value);
+    (new.len() < image.brokers.len() && !is_in_a_file).then(|| value.clone())
+}
+
+/// The cluster's value of `key`, for the files and the inherited values of `after`.
 fn choose(
     image: &ClusterImage,
     key: &'static str,
     before: &Published,
-    files: &Files,
+    after: &Published,
 ) -> Option<String> {
-    let (old, new) = (values_of(&before.files, key), values_of(files, key));
-    let previous = before.values.get(key).map(String::as_str);
-    if old == new || new.is_empty() && !old.keys().any(|id| image.brokers.contains_key(id)) {
-        return previous.map(str::to_owned);
-    }
-    let first = *new.keys().next()?;
+    let (set, default) = (values_of(&after.files, key), built_in(key));
+    let candidates = set.values().copied().chain(after.inherited.get(key).map(String::as_str));
+    candidates.clone().next()?;
+    let most = keeping_most(key, candidates);
     // Without topics nothing can be lost, so the order in which brokers start does not matter.
-    let previous = previous.filter(|_| !image.topics.is_empty());
-    let is_alone = new.len() == 1 && image.brokers.len() > 1 && !image.topics.is_empty();
-    let (most, default) = (keeping_most(key, new.into_values()), built_in(key));
+    if image.topics.is_empty() {
+        return Some(most.unwrap_or(NO_CLEANUP).to_owned());
+    }
+    let previous = before.values.get(key).map(String::as_str).filter(|it| *it != NO_CLEANUP);
+    let files_needed = if previous.is_some() { 2 } else { usize::MAX };
     let chosen = match most {
-        Some(value) if !is_alone => value,
+        Some(value) if set.len() >= files_needed.min(image.brokers.len()) => value,
+        Some(value) if keeping_most(key, [&*default, value]) == Some(value) => value,
         Some(value) if key != CLEANUP_POLICY => {
-            let mut floor = previous.unwrap_or(&default);
-            if old.contains_key(&first) {
-                floor = std::cmp::min_by_key(floor, &*default, |it| deletion::rank(key, it));
-            }
-            keeping_most(key, [value, floor])?
+            let least = std::cmp::min_by_key(previous?, &*default, |it| deletion::rank(key, it));
+            keeping_most(key, [value, least])?
         }
-        Some(value) if value == default && previous.is_none() => value,
         _ => previous.unwrap_or(NO_CLEANUP),
     };
     Some(chosen.to_owned())
@@ -100,11 +113,18 @@ pub fn publish(image: &ClusterImage, reported: &Files) -> Option<Record> {
     let mut files = before.files.clone();
     files.extend(reported.clone());
     files.retain(|id, values| !values.is_empty() && image.brokers.contains_key(id));
-    if files == before.files {
+    if files.is_empty() && before == Published::default() {
         return None;
     }
-    let value = |key| Some((String::from(key), choose(image, key, &before, &files)?));
-    let after = Published { values: KEYS.into_iter().filter_map(value).collect(), files };
+    let for_each_key = |value: &dyn Fn(&'static str) -> Option<String>| {
+        Values::from_iter(KEYS.into_iter().filter_map(|key| Some((key.into(), value(key)?))))
+    };
+    let inherited = for_each_key(&|key| inherit(image, key, &before, &files));
+    let mut after = Published { files, inherited, values: Values::new() };
+    after.values = for_each_key(&|key| choose(image, key, &before, &after));
+    if after == before {
+        return None;
+    }
     let resource = ConfigResource::BrokerDefault;
     let mut values = dynamic_values(image, &resource);
     values.remove(DELETION_DEFAULTS);
@@ -137,10 +157,17 @@ pub fn depend_on_brokers(image: &ClusterImage) -> bool {
     !per_broker_values(image).values().all(Values::is_empty)
 }
 
-/// What applies if the brokers without a dynamic value of their own have `base`.
-fn with_per_broker_values<'a>(key: &str, base: &'a str, per_broker: &'a Files) -> &'a str {
-    let values = per_broker.values().map(|it| it.get(key).map_or(base, String::as_str));
-    keeping_most(key, values).unwrap_or(base)
+/// What applies if the brokers without a dynamic value of their own have `base`. If nobody has set
+/// that, it counts only against a single broker.
+fn with_per_broker_values<'a>(
+    key: &str,
+    (base, is_set): (&'a str, bool),
+    per_broker: &'a Files,
+) -> &'a str {
+    let values = values_of(per_broker, key);
+    let counts_base =
+        values.len() < per_broker.len() && (is_set || values.len() < 2) || values.is_empty();
+    keeping_most(key, values.into_values().chain(counts_base.then_some(base))).unwrap_or(NO_CLEANUP)
 }
 
 /// The cluster's value of a limit that is not dynamic. `None` if the broker's own one applies.
@@ -172,7 +199,9 @@ pub fn broker_settings(file: &Settings, image: &ClusterImage, me: BrokerId) -> D
         if base != from_file && !cluster_wide.contains_key(key) {
             settings.use_cluster_default(key, &base);
         }
-        let value = with_per_broker_values(key, &base, &per_broker);
+        let is_in_files = published.as_ref().map_or(&in_file, |it| &it.values).contains_key(key);
+        let is_set = is_in_files || cluster_wide.contains_key(key);
+        let value = with_per_broker_values(key, (&base, is_set), &per_broker);
         if value != base || own.contains_key(key) {
             own.insert(key.to_owned(), value.to_owned());
         }
@@ -187,7 +216,8 @@ pub fn describe_differences(image: &ClusterImage) -> Vec<String> {
     let cluster_wide = dynamic_deletion_values(image, &ConfigResource::BrokerDefault);
     let describe = |key: &'static str| {
         let base = cluster_wide.get(key).cloned().unwrap_or_else(|| published.value(key));
-        let in_force = with_per_broker_values(key, &base, &per_broker);
+        let is_set = published.values.contains_key(key) || cluster_wide.contains_key(key);
+        let in_force = with_per_broker_values(key, (&base, is_set), &per_broker);
         let mut brokers: BTreeMap<Option<&String>, Vec<BrokerId>> = BTreeMap::new();
         for (id, dynamic) in &per_broker {
             let in_file = published.files.get(id).and_then(|it| it.get(key));
@@ -202,7 +232,9 @@ pub fn describe_differences(image: &ClusterImage) -> Vec<String> {
         });
         values.iter().any(|it| *it != in_force).then(|| {
             let groups = Vec::from_iter(groups).join(", and ");
-            format!("{key} is {groups}; the value in force is {}", shown(in_force))
+            let is_inherited = published.inherited.get(key).is_some_and(|it| it == in_force);
+            let origin = if is_inherited { ", which a removed broker had set" } else { "" };
+            format!("{key} is {groups}; the value in force is {}{origin}", shown(in_force))
         })
     };
     KEYS.into_iter().filter_map(describe).collect()

@@ -78,7 +78,7 @@ fn the_longest_retention_applies_until_all_files_have_changed() {
 }
 
 #[test]
-fn one_file_shortens_the_default_only_before_there_are_topics() {
+fn once_there_are_topics_only_all_files_shorten_the_default() {
     let mut new = Cluster::of_three();
     new.report(1, &[(RETENTION, "5")]);
     assert_eq!(new.retention_ms(), 5);
@@ -88,7 +88,11 @@ fn one_file_shortens_the_default_only_before_there_are_topics() {
     let applied = cluster.applied("log.retention.ms=5\nlog.retention.bytes=7");
     assert_eq!((applied.retention_ms, applied.retention_bytes), (WEEK_MS, -1));
     cluster.report(2, &[(RETENTION, "5")]);
-    assert_eq!(cluster.retention_ms(), 5);
+    assert_eq!(cluster.applied("log.retention.ms=5").retention_ms, WEEK_MS);
+    cluster.report(1, &[(RETENTION, "5")]);
+    cluster.register(4);
+    cluster.report(4, &[]);
+    assert_eq!(cluster.applied("log.retention.ms=5\nlog.retention.bytes=7").retention_ms, 5);
 }
 
 #[test]
@@ -99,8 +103,13 @@ fn a_value_outlives_the_brokers_that_have_set_it() {
     cluster.report(2, &[]);
     assert_eq!(cluster.retention_ms(), -1);
     cluster.register(4);
-    cluster.report(4, &[(RETENTION, "5")]);
-    assert_eq!(cluster.retention_ms(), -1);
+    for values in [&[(RETENTION, "5")] as &[_], &[(RETENTION, "-1")], &[]] {
+        cluster.report(4, values);
+        assert_eq!(cluster.retention_ms(), -1);
+    }
+    assert!(describe_differences(&cluster.0)[0].ends_with("-1, which a removed broker had set"));
+    (2..=4).for_each(|id| cluster.report(id, &[(RETENTION, "5")]));
+    assert_eq!(cluster.applied("log.retention.ms=5").retention_ms, 5);
 }
 
 #[test]
@@ -119,6 +128,19 @@ fn differing_policies_leave_the_previous_one_or_none() {
     let mut cluster = Cluster::of_three().with_topic();
     cluster.report(1, &[(POLICY, "compact")]);
     assert_eq!(cluster.policy(), (false, false));
+    cluster.0.apply(&Record::BrokerRemoved(1));
+    cluster.report(2, &[]);
+    assert_eq!(cluster.policy(), (true, false));
+}
+
+#[test]
+fn a_new_broker_does_not_change_the_dynamic_policy_of_all_others() {
+    let mut cluster = Cluster::of_three().with_topic();
+    cluster.set(ConfigResource::Broker(1), POLICY, "compact");
+    assert_eq!(cluster.policy(), (false, false));
+    (2..=3).for_each(|id| cluster.set(ConfigResource::Broker(id), POLICY, "compact"));
+    cluster.register(4);
+    assert_eq!(cluster.policy(), (false, true));
 }
 
 #[test]
@@ -137,4 +159,5 @@ fn a_file_that_the_controller_has_not_counted_still_keeps_its_records() {
     let mut cluster = Cluster::of_three();
     (1..=3).for_each(|id| cluster.report(id, &[(RETENTION, "5")]));
     assert_eq!(cluster.applied("log.retention.hours=-1").retention_ms, -1);
+    assert_eq!(cluster.retention_ms(), WEEK_MS);
 }

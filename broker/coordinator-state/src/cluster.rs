@@ -29,6 +29,12 @@ pub trait ClusterMetadataView {
         None
     }
 
+    /// The time by which state expires, if this broker's clock shows `wall_ms`. It is earlier if no
+    /// other broker's clock has got that far.
+    fn confirm_time_ms(&self, wall_ms: i64) -> i64 {
+        wall_ms
+    }
+
     /// Whether committed offsets stay beyond their retention.
     fn is_expiration_paused(&self) -> bool {
         false

@@ -94,6 +94,7 @@ impl Coordinator {
         let retention_ms = cluster
             .retention_limit("offsets.retention.minutes")
             .map_or(self.context.config.offsets_retention_ms, |minutes| minutes * 60_000);
+        let now_ms = cluster.confirm_time_ms(self.context.wall_ms);
         let mut tombstones = Tombstones::default();
         // Share groups do not expire.
         let consumer = self.modern_groups.values().filter(|it| it.group_type.commits_offsets());
@@ -104,7 +105,7 @@ impl Coordinator {
                 .offsets
                 .keys_of(&group_id)
                 .into_iter()
-                .partition(|key| self.has_expired(key, retention_ms));
+                .partition(|key| self.has_expired(key, retention_ms, now_ms));
             self.add_offset_tombstones(&mut tombstones, expired);
             let is_joining =
                 self.groups.get(&group_id).is_some_and(|it| !it.pending_members.is_empty());
@@ -120,7 +121,7 @@ impl Coordinator {
         self.write_tombstones(tombstones, Vec::new());
     }
 
-    fn has_expired(&self, key: &OffsetKey, retention_ms: i64) -> bool {
+    fn has_expired(&self, key: &OffsetKey, retention_ms: i64, now_ms: i64) -> bool {
         let OffsetKey { group_id, topic, partition } = key;
         let Some(offset) = self.offsets.latest(group_id, topic, *partition) else { return false };
         let committed_ms = offset.commit_timestamp_ms;
@@ -131,7 +132,7 @@ impl Coordinator {
         };
         start_ms.is_some_and(|start_ms| {
             let by_retention = start_ms.saturating_add(retention_ms);
-            self.context.wall_ms >= offset.expire_timestamp_ms.unwrap_or(by_retention)
+            now_ms >= offset.expire_timestamp_ms.unwrap_or(by_retention)
         })
     }
 

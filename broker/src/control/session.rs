@@ -24,7 +24,8 @@ use super::offer::MetadataCopyRequests;
 use super::received::{MetadataUpdate, ReceivedMetadata, StreamError};
 use super::registration_retry::RegistrationRetry;
 use super::{ImagePublisher, LatestStoreConflict, Lease, ZnodeLeases, epoch};
-use crate::clock::monotonic_ms;
+use crate::clock::{monotonic_ms, now_ms};
+use crate::other_clocks::OtherClocks;
 
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
 /// The maximum number of heartbeats in flight. If the controller receives heartbeats but its
@@ -58,6 +59,7 @@ pub struct SessionOptions {
     pub registration_timeout_ms: i64,
     pub declared: grpc::DeclaredSettings,
     pub deletion_settings: grpc::DeletionSettings,
+    pub other_clocks: Arc<OtherClocks>,
     pub offers: MetadataCopyRequests,
     pub usage_requests: watch::Sender<grpc::UsageRequest>,
 }
@@ -405,6 +407,9 @@ impl ControllerSession {
                     if let Some(request) = reply.usage_request {
                         self.options.usage_requests.send_replace(request);
                     }
+                    if let Some(clocks) = reply.other_clocks {
+                        self.options.other_clocks.record(clocks);
+                    }
                     if reply.may_shutdown {
                         self.may_shutdown.send_replace(true);
                     }
@@ -459,6 +464,7 @@ impl ControllerSession {
             read_only: intent == RequestedState::ReadOnly,
             want_shutdown: intent == RequestedState::ShutDown,
             deletion_settings: Some(self.options.deletion_settings.clone()),
+            clock_ms: Some(now_ms()),
         });
         request.set_timeout(Duration::from_millis(u64::from(leases.session_timeout_ms.max(500))));
         let sent_ms = monotonic_ms();

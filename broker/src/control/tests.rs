@@ -37,6 +37,7 @@ pub(crate) fn start_broker(configured: &TestController) -> TestBroker {
     let options = SessionOptions {
         declared: Default::default(),
         deletion_settings: Default::default(),
+        other_clocks: Default::default(),
         cluster_id: CLUSTER.into(),
         credentials: Credentials::none(),
         registration_timeout_ms: 60_000,

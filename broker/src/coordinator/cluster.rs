@@ -3,9 +3,15 @@
 use coordinator_state::{ClusterMetadataView, Topic};
 use metadata::{ClusterImage, ConfigResource, DeletionCause, TopicPartition, Uuid};
 
-/// A coordinator's view of the cluster: the metadata image, and the internal topic partition that
-/// the coordinator serves.
-pub(super) struct ImageView<'a>(pub(super) &'a ClusterImage, pub(super) &'a TopicPartition);
+use crate::other_clocks::OtherClocks;
+
+/// A coordinator's view of the cluster: the metadata image, the internal topic partition that the
+/// coordinator serves, and the other brokers' clocks.
+pub(super) struct ImageView<'a>(
+    pub(super) &'a ClusterImage,
+    pub(super) &'a TopicPartition,
+    pub(super) &'a OtherClocks,
+);
 
 impl ClusterMetadataView for ImageView<'_> {
     fn topic(&self, name: &str) -> Option<Topic> {
@@ -38,6 +44,10 @@ impl ClusterMetadataView for ImageView<'_> {
 
     fn retention_limit(&self, key: &'static str) -> Option<i64> {
         metadata::deletion_defaults::static_limit(self.0, key)
+    }
+
+    fn confirm_time_ms(&self, wall_ms: i64) -> i64 {
+        self.2.confirm(wall_ms)
     }
 
     fn is_expiration_paused(&self) -> bool {
@@ -77,7 +87,8 @@ mod tests {
                     cause: DeletionCause::TopicDeleted,
                 }),
             ]);
-            let view = ImageView(&image, &shard);
+            let clocks = OtherClocks::default();
+            let view = ImageView(&image, &shard, &clocks);
             assert_eq!([deleted, missing].map(|id| view.may_be_lost_in_recovery(id)), expected);
         }
     }

@@ -167,7 +167,7 @@ impl<S: CoordinatorShard> ShardEventLoop<S> {
             monotonic_ms: timer_ms(),
             wall_ms: now_ms(),
             leader_epoch: self.leader_epoch,
-            cluster: &ImageView(&image, &self.partition.id),
+            cluster: &ImageView(&image, &self.partition.id, self.partition.other_clocks()),
         };
         let effects = step(&mut self.shard, &event_context);
         for (token, reply) in effects.replies {

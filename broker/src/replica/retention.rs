@@ -8,6 +8,7 @@
 //!    before it leads. Clients learn the offset once it is stored, or every electable replica has it.
 //!
 //! Only two replicas delete by themselves: the only one of a partition, and one whose disk is full.
+//! They go by the time that [`crate::other_clocks`] confirms.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

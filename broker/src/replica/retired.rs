@@ -34,7 +34,6 @@ pub use self::verifying::verify;
 use super::ReplicaManager;
 use super::topic_config::TopicConfigs;
 use crate::blocking;
-use crate::clock::now_ms;
 use crate::control::ImagePublisher;
 use crate::logs::{StrayEntry, StrayError};
 use crate::peer::{PeerOptions, RoundConnections};
@@ -117,17 +116,18 @@ impl RetiredLogCleaner {
                 (entry.stray.id(), Instant::now(), partition.partition_epoch);
             let retry = earlier.remove(&id).filter(|it| it.partition_epoch == partition_epoch);
             let required = config.min_isr.of(partition);
+            let now_ms = self.replicas.disks().other_clocks().confirmed_now_ms();
             let outcome = if records.has_expired(
                 config.log.effective_retention_ms(),
                 config.log.delete,
-                now_ms(),
+                now_ms,
             ) {
                 self.delete(&entry, RemovalReason::RetentionTime).await
-            } else if records.has_expired_as_spare(now_ms())
+            } else if records.has_expired_as_spare(now_ms)
                 && spare::is_dispensable(&entry, &image, &mut configs)
             {
                 self.delete(&entry, RemovalReason::Spare).await
-            } else if records.has_expired_as_spare(now_ms()) && spare::may_be_last_copy(&entry) {
+            } else if records.has_expired_as_spare(now_ms) && spare::may_be_last_copy(&entry) {
                 self.keep_as_stray(&entry).await
             } else if records.is_expected
                 && records.offsets.end <= self.deleted_below(&entry, partition)
@@ -145,7 +145,8 @@ impl RetiredLogCleaner {
                 Ok(())
             } else if let Some(tiered_end) = self.tiered_end(&image, &entry, partition) {
                 let (entry, config) = (&entry, config.log);
-                let subject = Subject { entry, records, partition, config, tiered_end, required };
+                let subject =
+                    Subject { entry, records, partition, config, tiered_end, required, now_ms };
                 self.delete_if_replicated(&mut finder, &subject).await
             } else {
                 Ok(())

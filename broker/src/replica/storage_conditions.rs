@@ -36,6 +36,9 @@ pub fn list_storage_conditions(replicas: &ReplicaManager, list: &mut ConditionLi
             list.add(kinds::REPLICA_LACKS_RECORDS, message);
         }
     }
+    if let Some(message) = replicas.disks().other_clocks().describe_difference() {
+        list.add(kinds::CLOCK_DIFFERS, message);
+    }
     for message in replicas.disks().held_back_retention() {
         list.add(kinds::RETENTION_HELD_BACK, message);
     }

@@ -47,6 +47,7 @@ pub(crate) fn new_replica_manager(root: &Path, log_dirs: &[u128]) -> ReplicaMana
         Directories::new(directories.collect(), Vec::new(), HOST, 0),
     );
     let options = ReplicaManagerOptions {
+        other_clocks: Default::default(),
         me: 1,
         settings: Arc::default(),
         metrics: Arc::default(),

@@ -25,6 +25,7 @@ use crate::logs::{Directories, LogDirectory, LogManager, LogManagerOptions};
 use crate::memory::MemoryLimiter;
 use crate::metrics::Metrics;
 use crate::network::NetworkConfigManager;
+use crate::other_clocks::OtherClocks;
 use crate::peer::{PeerOptions, PeerSecurity};
 use crate::producer_ids::ProducerIds;
 use crate::pushed_metrics::PushedMetrics;
@@ -100,6 +101,7 @@ pub(super) fn assemble(
     };
     let lease_addresses = settings.zookeeper_address_overrides();
     let lease_security = security.zookeeper.clone();
+    let other_clocks = Arc::<OtherClocks>::default();
     let (membership, session, updates) = Membership::new(
         SessionOptions {
             cluster_id: cluster_id.clone(),
@@ -112,6 +114,7 @@ pub(super) fn assemble(
                     .get_if_set(setting!("min.insync.replicas").allow_static()),
             },
             deletion_settings: super::usage::deletion_settings(&settings),
+            other_clocks: other_clocks.clone(),
             offers: Default::default(),
             usage_requests: Default::default(),
         },
@@ -139,6 +142,7 @@ pub(super) fn assemble(
             settings: settings.clone(),
             metrics: metrics.clone(),
             tier_store,
+            other_clocks,
         },
         build_log_manager(&settings, directories, storage.offline.clone(), last_store, host),
         fetcher_options(&settings, peer.clone(), &membership),

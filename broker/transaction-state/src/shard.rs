@@ -480,8 +480,8 @@ impl Coordinator {
 
     fn expire_ids(&mut self, event_context: &EventContext<'_>) {
         let expiration_ms = event_context.cluster.retention_limit("transactional.id.expiration.ms");
-        let idle_since_ms =
-            event_context.wall_ms - expiration_ms.unwrap_or(self.config.id_expiration_ms);
+        let idle_since_ms = event_context.cluster.confirm_time_ms(event_context.wall_ms)
+            - expiration_ms.unwrap_or(self.config.id_expiration_ms);
         let expired = self.ids.iter().filter(|(id, it)| {
             !it.state.is_ongoing_or_prepared()
                 && it.updated_ms <= idle_since_ms

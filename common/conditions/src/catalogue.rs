@@ -126,6 +126,14 @@ catalogue! {
         remedy: "see `janus strays list`, and choose which log to keep",
         manual: "docs/operations/strays.md#a-follower-has-halted",
     }
+    CLOCK_DIFFERS {
+        name: "clock_differs",
+        title: "broker whose clock differs from all others",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::MonitorAsWarning,
+        remedy: "synchronize the clocks of the machines",
+        manual: "docs/concepts/retention.md#wrong-clocks",
+    }
     RETENTION_HELD_BACK {
         name: "retention_held_back",
         title: "partition whose replicas disagree on what has expired",

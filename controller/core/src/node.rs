@@ -188,7 +188,7 @@ impl ControllerNode {
             conditions: conditions.clone(),
             broker_lookups: LastControllerLookup::new(session_timeout),
             access: AccessControl::new(options.access.clone(), options.defaults.clone()),
-            broker_files: Default::default(),
+            broker_reports: Default::default(),
             settings: Vec::from_iter(options.defaults.reported.iter().map(|it| grpc::Setting {
                 key: it.key.into(),
                 value: it.value.clone(),

@@ -91,7 +91,8 @@ scenarios! {
     soak_the_defaults_for_retention_belong_to_the_cluster:
         "new_broker_with_an_empty_file", "files_change_in_turn", "tier_and_a_missing_line";
     soak_replicas_agree_on_the_log_start_offset:
-        "wrong_clocks", "retention_without_one_broker", "size_limit_without_other_servers";
+        "wrong_clocks", "wrong_clock_without_a_second_replica", "retention_without_one_broker",
+        "size_limit_without_other_servers";
     soak_as_root_a_log_below_the_log_start_offset_takes_no_space:
         "follower_behind_larger_records", "move_after_deleting_all_records";
     soak_as_root_spare_logs_stop_no_live_replica: "spare_logs_on_a_small_disk";

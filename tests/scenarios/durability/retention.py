@@ -113,6 +113,26 @@ def wrong_clocks(cluster: SinglePartitionCluster) -> None:
     assert value_of("key-0") in next(cluster.log(2, "orders").glob("*.log")).read_bytes()
 
 
+def wrong_clock_without_a_second_replica(cluster: SinglePartitionCluster) -> None:
+    """A clock jumps on the broker that has an unreplicated topic, a compacted one and a group's offsets."""
+    checks = "offsets.retention.check.interval.ms=300", "log.cleaner.backoff.ms=300", "janus.log.rest.ms=300"
+    cluster.up(2, *FREQUENT, *checks, "offsets.topic.replication.factor=1")
+    cluster.create("single", [1])
+    cluster.write("single", numbered(10))
+    cluster.janus("consume single --group g --from-beginning --max 10")
+    broker = cluster.leader("__consumer_offsets")
+    set_skew = restart_with_clock(cluster, broker)
+    cluster.move("single", [broker])
+    cluster.create("table", [broker], SMALL_SEGMENTS, "cleanup.policy=compact", f"min.compaction.lag.ms={DAY_MS}")
+    cluster.write("table", ["key"] * 300)
+    size = disk_bytes(cluster, broker)
+    set_skew(8 * DAY_MS)
+    assert_kept(cluster, "single", 10)
+    assert disk_bytes(cluster, broker) >= size, "fresh records were compacted"
+    assert "single" in cluster.janus("groups describe g"), "the committed offset has expired"
+    wait_for_condition(cluster, "clock_differs", "ahead of")
+
+
 def new_broker_with_an_empty_file(cluster: SinglePartitionCluster) -> None:
     """Three brokers keep everything, and the file of a fourth lacks that line."""
     cluster.up(3, *FREQUENT, "log.retention.hours=-1")
@@ -137,7 +157,7 @@ def files_change_in_turn(cluster: SinglePartitionCluster) -> None:
     write(cluster, "orders", 10, age_ms=2 * DAY_MS)
     restart_with(cluster, 1, "log.retention.hours", 1)
     assert_kept(cluster, "orders", 10)
-    restart_with(cluster, 3, "log.retention.hours", 72)
+    restart_with(cluster, 3, "log.retention.hours", 720)
     cluster.janus("stop broker 3")
     cluster.janus("restart controller 101")
     restart_with(cluster, 2, "log.retention.hours", 1)

@@ -51,6 +51,7 @@ SCENARIOS = {
         crashes.torn_write,
         crashes.stuck_log_recovery,
         retention.wrong_clocks,
+        retention.wrong_clock_without_a_second_replica,
         retention.new_broker_with_an_empty_file,
         retention.files_change_in_turn,
         retention.tier_and_a_missing_line,

@@ -148,8 +148,17 @@ impl Partition {
         guard.complete_promotion(&self.disks);
         let followed = guard.delete_hidden_if_expired(now_ms);
         let tiered = guard.enforce_local_retention(&self.disks, now_ms);
+        let clocks = self.disks.other_clocks();
+        let confirmed_ms =
+            if mutants::active(Mutant::ExpireAlone) { now_ms } else { clocks.confirm(now_ms) };
         let alone_at_ms = (is_disk_full || guard.expires_alone())
-            .then(|| guard.retention_clock_ms(&self.disks, now_ms));
+            .then(|| guard.retention_clock_ms(&self.disks, confirmed_ms));
+        // Clients will see what a leader deletes for space, so it must not return either.
+        let orders = is_disk_full
+            && clocks.are_known()
+            && !guard.expires_alone()
+            && guard.is_untiered()
+            && guard.replica.leader_in_epoch(-1).is_ok();
         let State { log, replica, .. } = &mut *guard;
         let log = log.as_mut()?;
         let removed = tiered.unwrap_or_else(|| {
@@ -158,9 +167,14 @@ impl Partition {
                 None => log.delete_segments_below_start(now_ms),
             })
         });
-        log.expire_producers(now_ms);
-        if log.local_start_offset() != log_start_offset {
+        log.expire_producers(confirmed_ms);
+        let start_offset = log.local_start_offset();
+        if start_offset != log_start_offset {
             replica.wake_readers(perform_effect);
+            if orders {
+                // An error has been reported to the disk's health.
+                guard.delete_below(&self.disks, start_offset, RemovalReason::BelowLogStart).ok();
+            }
         }
         self.queue_unrecorded_log_start(&guard);
         Some(removed)

@@ -50,6 +50,7 @@ use super::{Disks, ReplicaError};
 use crate::clock::monotonic_ms;
 use crate::logs::CheckpointOffsets;
 use crate::metrics::Traffic;
+use crate::other_clocks::OtherClocks;
 
 pub struct Partition {
     pub id: TopicPartition,
@@ -161,6 +162,10 @@ impl Partition {
 
     pub(crate) fn key(&self) -> PartitionId {
         (self.topic_id, self.id.partition)
+    }
+
+    pub(crate) fn other_clocks(&self) -> &OtherClocks {
+        self.disks.other_clocks()
     }
 
     pub(super) fn has_duty(&self, duty: Duty) -> bool {

@@ -10,7 +10,6 @@ use strays::{StraysRequest, Verdict, VerifyRequest};
 
 use super::read;
 use super::verifying::verify;
-use crate::clock::now_ms;
 use crate::logs::StrayEntry;
 use crate::peer::{PeerOptions, RoundConnections};
 use crate::replica::ReplicaManager;
@@ -42,6 +41,7 @@ pub(super) struct Subject<'a> {
     pub(super) tiered_end: i64,
     /// How many replicas must have verified the records.
     pub(super) required: usize,
+    pub(super) now_ms: i64,
 }
 
 impl Subject<'_> {
@@ -53,7 +53,7 @@ impl Subject<'_> {
         if !delete || u64::try_from(retention_bytes).is_ok_and(|it| later_bytes >= it) {
             return delete;
         }
-        let time_ms = now_ms().saturating_sub(retention_ms);
+        let time_ms = self.now_ms.saturating_sub(retention_ms);
         let is_older =
             move |it: &StrayEntry| Ok(stray::is_older_than(it.path(), offsets, time_ms)?);
         retention_ms >= 0 && read(self.entry, is_older).await.unwrap_or(false)

@@ -79,7 +79,7 @@ pub struct ControllerService {
     pub(crate) collection: RecoveryCollector,
     pub(crate) access: AccessControl,
     pub(crate) settings: Vec<grpc::Setting>,
-    pub(crate) broker_files: crate::broker_files::BrokerFiles,
+    pub(crate) broker_reports: crate::broker_reports::BrokerReports,
     /// The log end position of the Apache Kafka (KRaft) metadata that `janus adopt prepare` saved
     /// for import. `None` if nothing was saved, or if this controller has served before.
     pub(crate) adopted: Option<metadata::adopted::LogEnd>,
@@ -553,7 +553,7 @@ impl ControllerService {
             self.heartbeats.release_held_responses(id, revival);
         }
         // Before the broker is unfenced, so that its file counts from its first record on.
-        if let Some(command) = self.broker_files.record(&request, &published.image) {
+        if let Some(command) = self.broker_reports.record(&request, &published.image) {
             self.submit_and_wait(&self.urgent, vec![command]).await.ok();
         }
         let action = self.heartbeats.required_action(&beat, &published.image, &self.live.borrow());
@@ -622,6 +622,7 @@ impl ControllerService {
             caught_up: self.heartbeats.is_caught_up(id),
             fenced: broker.is_none_or(|broker| broker.fenced),
             may_shutdown,
+            other_clocks: self.broker_reports.other_clocks(id, &published.image),
             usage_request: self.healing.disk_usage_request_for(id),
             collection: self.collection.round_id(),
             epoch: Some(epoch::to_wire(published.epoch)),

@@ -429,6 +429,7 @@ impl TestBroker {
             want_shutdown,
             read_only: false,
             deletion_settings: None,
+            clock_ms: None,
         };
         self.client.heartbeat(request).await.unwrap().into_inner()
     }
