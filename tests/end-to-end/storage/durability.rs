@@ -94,7 +94,8 @@ scenarios! {
         "wrong_clocks", "wrong_clock_without_a_second_replica", "retention_without_one_broker",
         "size_limit_without_other_servers";
     soak_as_root_a_log_below_the_log_start_offset_takes_no_space:
-        "follower_behind_larger_records", "move_after_deleting_all_records";
+        "follower_behind_larger_records", "move_after_deleting_all_records",
+        "full_disk_without_other_servers";
     soak_as_root_spare_logs_stop_no_live_replica: "spare_logs_on_a_small_disk";
     soak_as_root_a_possible_last_copy_is_not_deleted_for_space: "last_copy_on_a_small_disk";
     soak_a_restored_stray_can_be_read_to_its_end: "restored_stray";

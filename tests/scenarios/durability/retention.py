@@ -12,7 +12,7 @@ from confluent_kafka.admin import OffsetSpec
 
 from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, value_of
 from filesystems import MIB, start_on_disks
-from harness.programs import binary
+from harness.programs import attempt, binary
 from harness.waiting import within
 
 ALL = [1, 2, 3]
@@ -242,3 +242,23 @@ def move_after_deleting_all_records(cluster: SinglePartitionCluster) -> None:
     deletion.result()
     cluster.move("orders", [2])
     eventually("the old broker has freed the space", lambda: disk_bytes(cluster, 1) == 0)
+
+
+def full_disk_without_other_servers(cluster: SinglePartitionCluster) -> None:
+    """The leader's disk is full and its followers are down when the operator lowers the retention."""
+    start_on_disks(cluster, 3, "ext4", 128 * MIB, FREQUENT[1])
+    cluster.create("orders", ALL, SMALL_SEGMENTS)
+    write(cluster, "orders", 200, size=100_000)
+    for follower in 2, 3:
+        cluster.janus(f"stop broker {follower}")
+    attempt("dd", "if=/dev/zero", f"of={cluster.log_dir(1) / 'filler'}", "bs=64k")
+    producer = cluster.producer({"enable.idempotence": False, "acks": 1, "message.timeout.ms": 2000})
+    producer.produce("orders", bytes(900_000), partition=0)
+    wait_for_condition(cluster, "log_directory_full")
+    cluster.janus("config set topic orders retention.ms=1000")
+    eventually("the disk has space", lambda: disk_bytes(cluster, 1) < 3 * MIB)
+    start = offsets(cluster, "orders")[0]
+    cluster.janus("config set topic orders retention.ms=-1")
+    cluster.janus("start all")
+    cluster.move("orders", [2, 3, 1])
+    assert offsets(cluster, "orders")[0] == start > 0

@@ -51,6 +51,7 @@ SCENARIOS = {
         crashes.torn_write,
         crashes.stuck_log_recovery,
         retention.wrong_clocks,
+        retention.full_disk_without_other_servers,
         retention.wrong_clock_without_a_second_replica,
         retention.new_broker_with_an_empty_file,
         retention.files_change_in_turn,

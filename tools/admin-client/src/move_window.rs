@@ -177,7 +177,6 @@ impl MoveWindow {
             if *topic_id != seen.topic_id || is_outdated {
                 return false;
             }
-            if it.phase == Phase::Waiting {}
             if it.phase == Phase::Running && seen.adding.is_none() {
                 it.phase = Phase::Ended(now);
                 ended.push(name.clone());

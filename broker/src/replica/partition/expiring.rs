@@ -1,15 +1,20 @@
 //! A replica's part in agreeing on the log start offset: see [`crate::replica::retention`].
 
+use std::time::Duration;
+
 use metadata::{BrokerId, is_internal_topic};
 use mutants::Mutant;
 use partition_log::{Limits, RemovalReason, RetentionResult, StorageError};
 use replica_state::Role;
 use strays::{ExpiryProposal, ExpiryVote};
+use tokio::time::{Instant, sleep};
 
 use super::Partition;
 use super::state::{State, perform_effect};
+use crate::replica::Disks;
 use crate::replica::duties::Duty;
-use crate::replica::{Disks, ReplicaError};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// What has expired by a leader's own retention.
 #[derive(Clone, Debug)]
@@ -205,9 +210,14 @@ impl Partition {
         })
     }
 
-    /// Fails until [`Self::is_log_start_final`], with an error that clients retry.
-    pub fn check_log_start_is_final(&self) -> Result<(), ReplicaError> {
-        let is_final = self.is_log_start_final(&self.lock_keeping_idle());
-        if is_final { Ok(()) } else { Err(ReplicaError::OffsetNotAvailable) }
+    /// Waits for [`Self::is_log_start_final`]. Returns false if it does not hold by the `deadline`.
+    pub async fn await_final_log_start(&self, deadline: Instant) -> bool {
+        while !self.is_log_start_final(&self.lock_keeping_idle()) {
+            if Instant::now() >= deadline {
+                return false;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        true
     }
 }

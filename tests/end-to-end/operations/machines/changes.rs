@@ -42,7 +42,7 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
         machines.run_admin_script(1, "./start --format; systemctl restart janus-broker");
         wait_for_problem(
             machines,
-            "log.retention.ms: -1 on broker 1, but 604800000 on brokers 2, 3",
+            "log.retention.ms is -1 on broker 1, and unset on brokers 2 and 3",
         );
         machines.janus("status --wait").run_successfully();
 
