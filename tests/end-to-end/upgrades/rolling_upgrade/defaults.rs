@@ -29,7 +29,10 @@ fn soak_an_upgraded_single_broker_grows_to_three_replicas() {
         cluster.janus_json("topics create scratch");
         use_coordinators(cluster, "orders");
         let file = cluster.data_dir().join("broker-1/server.properties");
-        let generated = std::fs::read(&file).unwrap();
+        let generated = std::fs::read_to_string(&file).unwrap();
+        let is_kept = |it: &&str| !it.contains("replication.factor=") && !it.contains("min.i");
+        std::fs::write(&file, Vec::from_iter(generated.lines().filter(is_kept)).join("\n"))
+            .unwrap();
 
         // A file's value takes effect before the upgrade is finalized, and survives a rollback.
         add_min_isr_to_file(cluster, "broker 1", 2);
