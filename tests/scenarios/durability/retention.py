@@ -43,7 +43,7 @@ def write(cluster: SinglePartitionCluster, topic: str, count: int, size: int = 1
     errors = []
     producer, timestamp = cluster.producer({"batch.size": 100_000}), int(time.time() * 1000) - age_ms
     for _ in range(count):
-        producer.produce(topic, bytes(size), partition=0, timestamp=timestamp, on_delivery=lambda e, _: errors.append(e))
+        producer.produce(topic, bytes(size), None, 0, timestamp=timestamp, on_delivery=lambda e, _: errors.append(e))
     assert producer.flush(TIMEOUT) == 0 and not any(errors), f"writes were not acknowledged: {set(errors)}"
 
 

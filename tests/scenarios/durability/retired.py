@@ -1,6 +1,7 @@
 """Retired logs and strays are kept while they may be the only copy, and never stop a live replica."""
 
 import json
+import os
 import time
 
 from confluent_kafka import OFFSET_END, TopicPartition
