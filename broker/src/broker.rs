@@ -7,9 +7,10 @@ use config::{Settings, setting};
 use grpc::auth::AuthGuard;
 use metadata::features::Build;
 use metadata::{BrokerId, ClusterImage, Partition};
-use security::{Authorizer, QuotaEntity, QuotaKey, TokenBuckets};
+use security::{QuotaEntity, QuotaKey, TokenBuckets};
 use telemetry::ConditionMonitor;
 
+use crate::access_rules::BrokerAccess;
 use crate::control::Membership;
 use crate::deleted_topics::RecentlyDeletedTopics;
 use crate::groups::GroupCoordinator;
@@ -20,6 +21,7 @@ use crate::producer_ids::ProducerIds;
 use crate::pushed_metrics::PushedMetrics;
 use crate::replica::{FetchSessions, FollowerFetchTimes, ReplicaManager};
 use crate::self_fencing::SelfFencing;
+use crate::server::ScramSessions;
 use crate::share::ShareDelivery;
 use crate::tier::TieredStorage;
 use crate::transactions::Transactions;
@@ -46,8 +48,6 @@ pub struct Options {
     pub auto_create_topics: bool,
     /// Whether `replica.selector.class` lets consumers fetch from followers.
     pub follower_fetching: bool,
-    /// The ACL authorizer, or `None` if ACLs are disabled.
-    pub authorizer: Option<Authorizer>,
 }
 
 impl Options {
@@ -63,7 +63,6 @@ impl Options {
             fetch_bytes_max: settings.get(setting!("fetch.max.bytes")).max(0) as usize,
             auto_create_topics: settings.get(setting!("auto.create.topics.enable")),
             follower_fetching: selects_by_rack(settings),
-            authorizer: settings.authorizer(),
         }
     }
 }
@@ -81,6 +80,8 @@ pub struct Broker {
     pub build: Build,
     pub options: Options,
     pub settings: Arc<Settings>,
+    pub access: BrokerAccess,
+    pub scram_sessions: ScramSessions,
     pub network: NetworkConfigManager,
     pub membership: Membership,
     pub replicas: Arc<ReplicaManager>,

@@ -40,6 +40,7 @@ pub fn check(broker: &Broker) -> Vec<Condition> {
             None => {}
         }
         let image = broker.image();
+        broker.access.list_conditions(&image, list);
         list_stopped_mirrors(&image, broker.options.id, list);
         let settings = broker_settings(&broker.settings, &image, broker.options.id);
         for message in settings.overridden_by_dynamic() {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, TcpListener};
 use std::sync::Arc;
 
+use authentication::client::ClientCredentials;
 use config::{
     ConfigError, ConfigErrors, DynamicSettings, Listener, Listeners, SecurityProtocol, Settings,
     setting,
@@ -78,6 +79,11 @@ impl NetworkConfigManager {
         let initial = network.settings.with_dynamic(&BTreeMap::new(), &BTreeMap::new());
         network.publish(network.load_network_config(&initial, &network.registered.listeners)?);
         Ok(network)
+    }
+
+    /// The SASL login with which this broker connects to the others, if the cluster secret is not enough.
+    pub fn inter_broker_login(&self) -> Option<&ClientCredentials> {
+        self.security.inter_broker_login.as_ref()
     }
 
     pub fn subscribe(&self) -> watch::Receiver<Arc<NetworkConfig>> {

@@ -5,6 +5,7 @@
 //! neither.
 
 pub mod advertised;
+mod copied_credentials;
 pub mod raft;
 mod stores;
 pub mod zookeeper;
@@ -12,6 +13,7 @@ pub mod zookeeper;
 use config::{Setting, Settings};
 use controller_core::quorum::StoreError;
 
+pub use copied_credentials::CopiedCredentials;
 pub use stores::ControllerStores;
 
 /// A fatal error, classified by exit code.

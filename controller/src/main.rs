@@ -122,6 +122,7 @@ async fn run(server: &ServerConfig) -> Result<(), FatalError> {
         addresses: addresses.clone(),
         groups: Groups::default(),
         observes_ensemble: true,
+        copied_credentials: Default::default(),
     });
     let hint = stores.load_store_hint()?;
     let initial_users = stores.initial_users(&hint)?;

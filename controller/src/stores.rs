@@ -16,7 +16,7 @@ use config::directory::FormattedDirectory;
 use config::initial_users::InitialUser;
 use config::{Settings, initial_users, setting};
 use controller_core::quorum::{CoordinationBackend, StoreError};
-use controller_core::switch::StoreProvider;
+use controller_core::switch::{CredentialCleaner, IsSettled, StoreProvider};
 use grpc::ZnodeLease;
 use metadata::switch::{FIRST_GENERATION, InitialVoter, StoreHint};
 use metadata::target::TargetContents;
@@ -28,7 +28,7 @@ use tonic::service::Routes;
 use tracing::{info, warn};
 use util::atomic_file;
 
-use crate::{FatalError, raft, zookeeper};
+use crate::{CopiedCredentials, FatalError, raft, zookeeper};
 
 const FILE: &str = StoreHint::FILE;
 /// The extension of an empty marker file next to a raft log directory. It shows that a mode switch
@@ -56,6 +56,7 @@ pub struct ControllerStores {
     pub groups: Groups,
     /// Whether to record the states of the ZooKeeper servers.
     pub observes_ensemble: bool,
+    pub copied_credentials: CopiedCredentials,
 }
 
 impl ControllerStores {
@@ -188,7 +189,7 @@ impl ControllerStores {
         })
     }
 
-    fn zookeeper_config(
+    pub(crate) fn zookeeper_config(
         &self,
         connect: &str,
         generation: u32,
@@ -343,15 +344,16 @@ impl StoreProvider for ControllerStores {
         fits.await.map_err(StoreError::unavailable)?.map_err(StoreError::rejected)
     }
 
-    async fn remove_scram_credentials(&self, left: &StoreLocation, generation: u32) {
-        if let StoreLocation::ZooKeeper { connect } = left {
-            zookeeper::remove_credentials(&self.zookeeper_config(connect, generation)).await;
-        }
+    fn credential_cleaner(self: Arc<Self>, is_settled: IsSettled) -> Option<CredentialCleaner> {
+        Some(Box::pin(async move { self.copied_credentials.remove(&self, &*is_settled).await }))
     }
 
     async fn persist_hint(&self, hint: &StoreHint) -> Result<(), StoreError> {
         let (directory, hint_file) = (self.directory.path.clone(), self.hint_file(hint));
+        let copies = zookeeper::allows_scram_credentials(&self.settings)
+            .then(|| self.copied_credentials.clone());
         let written = tokio::task::spawn_blocking(move || {
+            copies.map_or(Ok(()), |it| it.note(&directory, &hint_file.hint))?;
             write_hint_file_and_markers(&directory, &hint_file)
         });
         let written = written.await.map_err(io::Error::other).flatten();
@@ -418,6 +420,7 @@ mod tests {
             security: ServerCredentials::default(),
             addresses: BTreeMap::new(),
             observes_ensemble: false,
+            copied_credentials: CopiedCredentials::default(),
             groups: Groups::default(),
         }
     }

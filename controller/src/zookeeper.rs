@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::sync::watch;
-use tracing::{info, warn};
+use tracing::warn;
 
 use config::directory::FormattedDirectory;
 use config::{Settings, setting};
@@ -91,31 +90,6 @@ fn metadata_kinds_to_import(settings: &Settings) -> Vec<&'static str> {
     let mut kinds = vec!["acls", "scram-credentials", "quotas"];
     kinds.retain(|kind| *kind != "acls" || settings.authorizer().is_some());
     kinds
-}
-
-/// Removes the SCRAM credentials from a ZooKeeper ensemble after the cluster has switched away from
-/// it. Every controller attempts this.
-pub(crate) async fn remove_credentials(config: &ZooKeeperConfig) {
-    const ATTEMPTS: u64 = 5;
-    for attempt in 1..=ATTEMPTS {
-        // Sleep even before the first attempt, so that the brokers' metadata is newer than the old
-        // ensemble's by the time the credentials are removed. A later metadata recovery then
-        // prefers a broker's copy, which still has the SCRAM credentials.
-        tokio::time::sleep(Duration::from_secs(2 * attempt)).await;
-        match metadata_zookeeper::remove_credentials(config).await {
-            Ok(0) => return,
-            Ok(users) => {
-                return info!(
-                    "Removed the credentials of {users} users from ZooKeeper {}",
-                    config.connect
-                );
-            }
-            Err(error) if attempt == ATTEMPTS => {
-                warn!("Any SCRAM credentials remain below /config/users: {error}")
-            }
-            Err(_) => {}
-        }
-    }
 }
 
 /// Returns the ZooKeeper session timeout of controllers and brokers. If

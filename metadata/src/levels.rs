@@ -76,6 +76,7 @@ impl Command {
             | Self::Reconcile
             | Self::FormCluster { .. }
             | Self::DeclareSettings(_)
+            | Self::DeclareAccessRules(_)
             | Self::PublishDeletionDefaults(_)
             | Self::ReassignPartition { .. }
             | Self::RemoveController { .. } => INITIAL,
@@ -156,6 +157,7 @@ impl ControlError {
             | Self::NoReassignmentInProgress(_) => INITIAL,
             Self::InvalidFeatureUpdate(_) => DATA_SAFETY,
             Self::AuthorizationFailed(_) | Self::ThrottlingQuotaExceeded => SECURITY,
+            Self::WeakerAccessRules(_) => crate::features::RELEASE_0_6,
         }
     }
 }

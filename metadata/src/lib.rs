@@ -11,6 +11,7 @@
 //! is a store for tests, and `contract` the test that every store must pass. Nothing here uses a
 //! clock, a socket or a random number (`clippy.toml` enforces that).
 
+pub mod access_rules;
 pub mod adopted;
 mod assignment_size;
 pub mod backup;

@@ -85,25 +85,18 @@ fn parse_proxy(scope: &ListenerSettings<'_>) -> Result<Option<HttpProxy>, Config
     url.map(|it| HttpProxy::parse(it)).transpose().map_err(invalid)
 }
 
-/// Checks the settings with which a listener verifies signed tokens. Returns a warning if it admits
-/// any issuer: tenants that share a provider's keys could then log in as each other's users.
-pub(crate) fn check_settings(
-    scope: &ListenerSettings<'_>,
-) -> Result<Option<ConfigError>, ConfigError> {
+/// Checks the settings with which a listener verifies signed tokens. It needs an issuer: tenants that
+/// share a provider's keys could otherwise log in as each other's users.
+pub(crate) fn check_settings(scope: &ListenerSettings<'_>) -> Result<(), ConfigError> {
     const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
     const ALLOW: &str = "sasl.oauthbearer.allow.unverified.issuer";
     parse_proxy(scope)?;
     let has = |key| scope.properties.get(key).is_some_and(|it| !it.is_empty());
-    if !has(JWKS_URL) || has(ISSUER) {
-        return Ok(None);
+    if !has(JWKS_URL) || has(ISSUER) || scope.properties[ALLOW].eq_ignore_ascii_case("true") {
+        return Ok(());
     }
     let reason = "it is not set, so tokens of any issuer could log in";
-    let problem = scope.error(ISSUER, reason, format!("set it, or accept that with {ALLOW}=true"));
-    match (scope.properties[ALLOW].eq_ignore_ascii_case("true"), scope.is_set(ALLOW)) {
-        (true, _) => Ok(None),
-        (false, true) => Err(problem),
-        (false, false) => Ok(Some(problem)),
-    }
+    Err(scope.error(ISSUER, reason, format!("set it, or accept that with {ALLOW}=true")))
 }
 
 impl Refresher {

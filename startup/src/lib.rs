@@ -18,7 +18,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use config::{Role, ServerConfig, Settings, setting};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::fs::Mode;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 use telemetry::{LogFormat, LoggingConfig};
 
 pub use self::check::check_for_another_machine;
@@ -41,6 +42,8 @@ pub struct ServerArguments {
 impl ServerArguments {
     /// Loads the configuration and starts logging. On failure, prints the error and returns the exit code.
     pub fn load_config_and_init_process(&self, role: Role) -> Result<ServerConfig, ExitCode> {
+        // Nothing that a server creates is open to other users.
+        umask(umask(Mode::RWXO) | Mode::RWXO);
         if role == Role::Broker {
             kerberos::pass_on_java_config().map_err(|error| {
                 eprintln!("cannot apply java.security.krb5.conf: {error}; set KRB5_CONFIG instead");

@@ -140,10 +140,8 @@ impl EnabledMechanism {
                 default_realm: keytab.as_ref().map(|it| it.default_realm()).unwrap_or_default(),
             });
         }
-        if mechanism == Mechanism::OAuthBearer
-            && let Some(warning) = jwks::check_settings(scope)?
-        {
-            tracing::warn!("{warning}");
+        if mechanism == Mechanism::OAuthBearer {
+            jwks::check_settings(scope)?;
         }
         let key_refresh = match &verifier {
             Verifier::OAuthBearer(validator) if scope.settings.is_for_this_machine() => {

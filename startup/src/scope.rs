@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use authentication::{Mechanism, UnsupportedMechanism, jaas};
-use config::{ConfigError, Listener, Origin, Settings};
+use config::{ConfigError, Listener, Settings};
 use tls::{Acceptor, Connector, Properties};
 
 use crate::stand_ins;
@@ -49,12 +49,6 @@ impl<'a> ListenerSettings<'a> {
             stand_ins::replace_stores(&mut properties);
         }
         Self { settings, listener, mechanism, properties }
-    }
-
-    /// Whether the user has set the key, for this listener or for all.
-    pub(crate) fn is_set(&self, key: &str) -> bool {
-        let origin = self.settings.listener_key_origin(self.listener, self.mechanism, key).1;
-        !matches!(origin, Origin::File(_))
     }
 
     pub(crate) fn of_listener(settings: &'a Settings, listener: &'a Listener) -> Self {

@@ -39,6 +39,8 @@ pub struct ServerCredentials {
     pub inter_broker_login: Option<ClientCredentials>,
     pub reloader: CredentialReloader,
     metrics: Option<Acceptor>,
+    /// Whether these settings alone show that the cluster is secured.
+    is_secured: bool,
     jaas: Arc<jaas::File>,
 }
 
@@ -67,6 +69,8 @@ impl ServerCredentials {
             zookeeper: zookeeper::load_security(settings, &jaas, &reloader)?,
             jaas: Arc::new(jaas),
             reloader,
+            is_secured: settings.authorizer().is_some()
+                || (role == Role::Broker && settings.access_rules(listeners).is_secured()),
             ..Self::default()
         };
         security.load_controller_listener(role, server)?;
@@ -135,10 +139,14 @@ impl ServerCredentials {
             .map(drop)
     }
 
-    /// Adds TLS and the security metrics to a bound `janus.metrics.listener`.
+    /// Adds TLS, the login and the security metrics to a bound `janus.metrics.listener`.
     pub fn metrics_endpoint(&self, listener: TcpListener) -> telemetry::MetricsListener {
-        let reloader = self.reloader.clone();
+        let (reloader, secret) = (self.reloader.clone(), self.secret.clone());
         telemetry::MetricsListener {
+            login: telemetry::MetricsLogin {
+                is_required: self.is_secured,
+                tokens: Arc::new(move || secret.iter().flat_map(Secret::metrics_tokens).collect()),
+            },
             listener,
             tls: self.metrics.clone(),
             extra_metrics: Arc::new(move |page| reloader.write_metrics(page)),
@@ -242,7 +250,13 @@ impl ServerCredentials {
         let scope = ListenerSettings::new(settings, &listener.name, Some(mechanism));
         let options = scope.jaas_options(mechanism, self.jaas_section(listener))?;
         let login = ClientCredentials::new(mechanism, &scope.properties, &options);
-        self.inter_broker_login = Some(login.map_err(|error| scope.sasl_error(error))?);
+        let login = login.map_err(|error| scope.sasl_error(error))?;
+        // Every listener accepts the secret alone. A second login would only let a changed password,
+        // or a provider's outage, stop replication.
+        match self.secret.is_some() && !settings.get(setting!("janus.cluster.secret.optional")) {
+            true => tracing::info!("brokers log in with the cluster secret instead of {mechanism}"),
+            false => self.inter_broker_login = Some(login),
+        }
         Ok(())
     }
 

@@ -178,7 +178,7 @@ fn the_jaas_file_that_will_be_installed_is_checked() {
 }
 
 #[test]
-fn an_oauth_listener_needs_an_issuer_only_if_that_is_required() {
+fn an_oauth_listener_needs_an_issuer_unless_that_is_waived() {
     let oauth = [SASL, "sasl.enabled.mechanisms=OAUTHBEARER"];
     let url = "sasl.oauthbearer.jwks.endpoint.url=https://idp.example";
     let check = |more: &[&str]| check_elsewhere(&[&oauth[..], &[url], more].concat());
@@ -186,7 +186,39 @@ fn an_oauth_listener_needs_an_issuer_only_if_that_is_required() {
     assert!(check(&[required]).unwrap_err().to_string().contains("expected.issuer: it is not set"));
     assert_eq!(check(&[required, "sasl.oauthbearer.expected.issuer=a"]), Ok(()));
     assert_eq!(check(&["sasl.oauthbearer.allow.unverified.issuer=true"]), Ok(()));
-    assert_eq!(check(&[]), Ok(()));
+    assert!(check(&[]).is_err());
+}
+
+#[test]
+fn writing_out_a_listed_default_changes_no_verdict() {
+    let oauth = "sasl.enabled.mechanisms=OAUTHBEARER";
+    let url = "sasl.oauthbearer.jwks.endpoint.url=https://idp.example";
+    let tls =
+        "listeners=SSL://127.0.0.1:1\nssl.keystore.location=/k\ninter.broker.listener.name=SSL";
+    for base in [
+        &[][..],
+        &[SASL, oauth],
+        &[SASL, oauth, url],
+        &[SASL, oauth, url, "sasl.oauthbearer.expected.issuer=a"],
+        &[tls, "ssl.client.auth=required"],
+        &[AUTHORIZER, "janus.cluster.secret.file=/s"],
+        &["listeners=PLAINTEXT://a:1"],
+    ] {
+        let (is_accepted, text) = (check_elsewhere(base).is_ok(), base.join("\n"));
+        let is_listed = |it: &&config::Key| {
+            it.usage == config::KeySupport::Used && it.adapted_default.is_none()
+        };
+        // Kafka rejects both keys for the inter-broker listener together.
+        let is_unset = |name: &str| {
+            !text.contains(&format!("{name}=")) && name != "security.inter.broker.protocol"
+        };
+        let unset = config::server_keys().filter(is_listed).filter(|it| is_unset(it.name));
+        let defaults = unset.filter(|it| it.name != "listeners");
+        let lines =
+            Vec::from_iter(defaults.filter_map(|it| Some(format!("{}={}", it.name, it.default?))));
+        let written = check_elsewhere(&[base, &[&lines.join("\n")]].concat());
+        assert_eq!(written.is_ok(), is_accepted, "{base:?}: {written:?}");
+    }
 }
 
 #[test]

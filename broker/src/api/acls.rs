@@ -134,7 +134,7 @@ fn too_large_error() -> ApiError {
 }
 
 fn check_authorizer_configured(context: &RequestContext, message: &str) -> Result<(), ApiError> {
-    match context.broker.options.authorizer {
+    match context.broker.access.configured_authorizer() {
         Some(_) => Ok(()),
         None => Err(ApiError::new(ErrorCode::SecurityDisabled, message)),
     }

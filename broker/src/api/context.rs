@@ -90,19 +90,22 @@ impl RequestContext {
         }
     }
 
-    /// The authorizer for this request, or `None` if no ACLs apply to the caller.
+    /// The broker's authorizer, or `None` if no ACLs apply to the caller.
     pub(super) fn authorizer(&self) -> Option<&Authorizer> {
-        self.broker
-            .options
-            .authorizer
-            .as_ref()
-            .filter(|_| self.caller.authenticated_broker_id().is_none())
+        let configured = self.broker.access.configured_authorizer();
+        configured.filter(|_| self.caller.authenticated_broker_id().is_none())
+    }
+
+    fn decide(&self, image: &ClusterImage, action: Action<'_>) -> Decision {
+        let authorizer = self.broker.access.authorizer();
+        let decide = |it: &Authorizer| it.decide(&image.acls, self.client(), action);
+        authorizer.as_deref().map_or(Decision::Allowed, decide)
     }
 
     /// Authorizes an action that the client asked for, and records the decision in the audit log.
     pub(super) fn authorize_and_audit(&self, image: &ClusterImage, action: Action<'_>) -> bool {
         let Some(authorizer) = self.authorizer() else { return true };
-        let decision = authorizer.decide(&image.acls, self.client(), action);
+        let decision = self.decide(image, action);
         let now = || Duration::from_millis(monotonic_ms().unsigned_abs());
         let audit_only = authorizer.audit_only;
         self.broker.metrics.audit.record(
@@ -118,8 +121,7 @@ impl RequestContext {
 
     /// Whether the ACLs allow an action, even if they are not enforced. Nothing is logged.
     pub(super) fn is_granted_by_acls(&self, image: &ClusterImage, action: Action<'_>) -> bool {
-        self.authorizer()
-            .is_none_or(|it| it.decide(&image.acls, self.client(), action) == Decision::Allowed)
+        self.authorizer().is_none() || self.decide(image, action) == Decision::Allowed
     }
 
     /// Like [`Self::authorize_and_audit`], but logs nothing. For filtering lists.

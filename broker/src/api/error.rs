@@ -83,6 +83,7 @@ impl From<ControlError> for ApiError {
             ControlError::InvalidUpdateVersion { .. } => ErrorCode::InvalidUpdateVersion,
             ControlError::InvalidFeatureUpdate(_) => ErrorCode::InvalidUpdateVersion,
             ControlError::AuthorizationFailed(resource_type) => authorization_error(*resource_type),
+            ControlError::WeakerAccessRules(_) => ErrorCode::ClusterAuthorizationFailed,
             ControlError::ThrottlingQuotaExceeded => ErrorCode::ThrottlingQuotaExceeded,
             ControlError::NotController => ErrorCode::NotController,
             ControlError::IneligibleReplica(_) => ErrorCode::IneligibleReplica,

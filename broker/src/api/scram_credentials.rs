@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use authentication::scram::salted_password;
 use kafka::messages::alter_user_scram_credentials::*;
 use kafka::messages::describe_user_scram_credentials::*;
 use kafka::{ErrorCode, Str};
@@ -67,12 +68,39 @@ pub(super) async fn alter(
     let upsertions = request.upsertions.iter().map(|it| (it.name.clone(), upsertion_command(it)));
     let (users, commands): (Vec<_>, Vec<_>) =
         index_by_user_rejecting_duplicates(deletions.chain(upsertions)).into_iter().unzip();
+    let commands = commands.into_iter().map(|it| spare_replication(&context, it?)).collect();
     let outcomes = forward_valid(&context, commands).await;
     let results = users.into_iter().zip(outcomes).map(|(user, outcome)| {
         let (error_code, error_message) = error_fields(&outcome);
         AlterUserScramCredentialsResult { user, error_code, error_message }
     });
     AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
+}
+
+/// Rejects a change after which this broker could not log in to the others.
+fn spare_replication(context: &RequestContext, command: Command) -> Result<Command, ApiError> {
+    let (Command::AlterUserCredential(change), Some(login)) =
+        (&command, context.broker.network.inter_broker_login())
+    else {
+        return Ok(command);
+    };
+    let UserCredential { user, mechanism, credential } = change;
+    let own = login.password().filter(|it| it.0 == &**user);
+    let Some((_, password)) = own.filter(|_| login.mechanism().name() == mechanism.name()) else {
+        return Ok(command);
+    };
+    let admits_brokers = credential.as_deref().is_some_and(|it| {
+        let salted = salted_password(*mechanism, password.as_bytes(), &it.salt, it.iterations);
+        *it == ScramCredential::from_salted_password(
+            *mechanism,
+            &salted,
+            it.salt.clone(),
+            it.iterations,
+        )
+    });
+    let reason = "brokers log in to each other with this password, so replication would stop; \
+                  first add a cluster secret, which replaces that login";
+    admits_brokers.then_some(command).ok_or(ApiError::new(ErrorCode::PolicyViolation, reason))
 }
 
 /// Indexes a request's items by user. A user that appears twice gets DUPLICATE_RESOURCE.

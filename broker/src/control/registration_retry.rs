@@ -32,7 +32,9 @@ impl RegistrationRetry {
         }
         let is_misconfigured = matches!(
             error,
-            ControlError::DuplicateBrokerRegistration(_) | ControlError::InvalidRequest(_)
+            ControlError::DuplicateBrokerRegistration(_)
+                | ControlError::InvalidRequest(_)
+                | ControlError::WeakerAccessRules(_)
         );
         !is_misconfigured || now_ms - self.first_ms < timeout_ms
     }

@@ -76,6 +76,8 @@ pub enum SessionError {
     )]
     Rejected(ControlError),
     #[error(transparent)]
+    WeakerRules(#[from] security::WeakerRules),
+    #[error(transparent)]
     OlderRelease(#[from] OlderReleaseRunning),
 }
 
@@ -210,7 +212,10 @@ impl ControllerSession {
                         monotonic_ms(),
                         self.options.registration_timeout_ms,
                     ) {
-                        return Err(SessionError::Rejected(error.clone()));
+                        return Err(match error {
+                            ControlError::WeakerAccessRules(it) => (*it).into(),
+                            other => SessionError::Rejected(other.clone()),
+                        });
                     }
                 }
                 DisconnectReason::Stream(StreamError::Rejected(conflict)) => {
@@ -490,7 +495,7 @@ impl ControllerSession {
             principal: format!("broker {}", registration.id),
             client: String::new(),
             forwarded: None,
-            declared: Some(self.options.declared),
+            declared: Some(self.options.declared.clone()),
             build: Some(super::submit::to_wire(&registration.build)),
         });
         request.set_timeout(CALL_TIMEOUT);

@@ -79,6 +79,10 @@ impl MonitoredServer for BrokerMonitoring {
         Ok(())
     }
 
+    fn is_cluster_secured(&self) -> bool {
+        self.broker.access.is_cluster_secured()
+    }
+
     fn can_stop(&self, allow_downtime: bool) -> HealthCheckFuture {
         Box::pin(std::future::ready(can_stop::check(&self.broker, allow_downtime)))
     }
@@ -155,7 +159,7 @@ impl MonitoredServer for BrokerMonitoring {
             metrics.audit.denial_count(),
         );
         let enforces_acls =
-            self.broker.options.authorizer.as_ref().is_some_and(|it| !it.audit_only);
+            self.broker.access.configured_authorizer().is_some_and(|it| !it.audit_only);
         page.write_gauge(
             "janus_acls_not_enforced",
             "1 if the cluster has ACLs, but this broker has no authorizer or is in audit-only mode",

@@ -37,6 +37,13 @@ impl MetadataApplier {
                 }
             };
             let Some(update) = update else { return };
+            let changes_configs = first
+                || !update.incremental
+                || update.records.iter().any(|it| matches!(it, Record::Config(_)));
+            if changes_configs && let Err(error) = self.broker.access.adopt(&update.published.image)
+            {
+                return tracing::error!("{error}");
+            }
             // Remove the clean shutdown markers only now that the controller has accepted this
             // broker. Otherwise a rejected startup would look like a crash to the next one.
             let directories = self.broker.replicas.logs().directories();
@@ -82,7 +89,7 @@ impl MetadataApplier {
             super::changes::record_leader_and_isr_changes(broker, &known, &records, position);
         let states = broker.replicas.apply_metadata_update(&published.image, &records).await;
         self.count_isr_changes(&known, &records);
-        if broker.options.authorizer.is_none()
+        if broker.access.configured_authorizer().is_none()
             && known.acls.is_empty()
             && !published.image.acls.is_empty()
         {
@@ -97,6 +104,7 @@ impl MetadataApplier {
         }
         encoded.into_iter().for_each(|delta| self.checkpoint.offer(delta));
         broker.membership.images.publish(published);
+        broker.scram_sessions.on_metadata_update(&records, incremental);
         applied.into_iter().for_each(recorder::record);
         broker.replicas.on_image_published(states);
         if records.iter().any(|record| matches!(record, Record::TopicRemoved(_))) {

@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 
 use super::storage::{Storage, open_metadata_checkpoint};
 use super::{Environment, RunError, config_error};
+use crate::access_rules::BrokerAccess;
 use crate::broker::{Broker, Options};
 use crate::control::{
     ControllerAddresses, ControllerSession, Membership, MetadataCheckpoint, MetadataUpdate,
@@ -90,6 +91,7 @@ pub(super) fn assemble(
     let directories = std::mem::take(&mut storage.directories);
     let (checkpoint, received) = open_metadata_checkpoint(&directories);
     let last_store = received.newest().image.lineage.as_ref().map(|it| it.bootstrap_id);
+    let access = BrokerAccess::new(&settings, listeners, &received.newest().image);
     let registration = Registration {
         id: me,
         incarnation: Uuid::new_v4(),
@@ -112,6 +114,7 @@ pub(super) fn assemble(
             declared: grpc::DeclaredSettings {
                 min_insync_replicas: settings
                     .get_if_set(setting!("min.insync.replicas").allow_static()),
+                access_rules: serde_json::to_string(access.own_rules()).ok(),
             },
             deletion_settings: super::usage::deletion_settings(&settings),
             other_clocks: other_clocks.clone(),
@@ -200,6 +203,8 @@ pub(super) fn assemble(
     let broker = Arc::new(Broker {
         build,
         options: Options::new(&settings, cluster_id, guard),
+        access,
+        scram_sessions: Default::default(),
         network,
         membership,
         replicas,

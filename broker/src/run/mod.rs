@@ -176,11 +176,14 @@ pub async fn run(
             Ok(Err(SessionError::ForeignCluster(reason))) => {
                 storage::wrong_cluster_error(&storage.locks, &reason)
             }
-            Ok(Err(error @ (SessionError::Rejected(_) | SessionError::OlderRelease(_)))) => {
+            Ok(Err(error)) => {
                 tracing::error!("{error}");
                 config_error(error)
             }
-            Ok(Ok(())) => fatal_error("the metadata thread exited"),
+            Ok(Ok(())) => match broker.access.violation() {
+                Some(violation) => config_error(violation),
+                None => fatal_error("the metadata thread exited"),
+            },
             Err(error) => fatal_error(format!("the controller session failed: {error}")),
         }),
         // Skip the clean shutdown, so that the next start recovers the logs.

@@ -42,6 +42,7 @@ struct PendingRequest {
     arrival: Option<RequestStart>,
     reply: DispatchOutcome,
     is_produce: bool,
+    changes_users: bool,
     /// The request's share of `queued.max.request.bytes`, which is released on drop.
     _memory: Option<OwnedSemaphorePermit>,
 }
@@ -157,6 +158,13 @@ impl Connection {
         }
         (self.is_front_pending, self.is_read_pending) = (false, false);
         for round in 0..ROUNDS_BEFORE_YIELD {
+            if self.session.poll_revoked(context) {
+                // An administrator who deletes their own user still gets that response.
+                if !self.in_flight.front().is_some_and(|it| it.changes_users) {
+                    return Poll::Ready(Ok(()));
+                }
+                self.closing = true;
+            }
             let responded = self.poll_deferred(context) | self.poll_responses(context);
             let written = self.poll_write(context)?;
             if self.closing && self.in_flight.is_empty() && self.unsent_bytes == 0 {
@@ -333,6 +341,8 @@ impl Connection {
                 break;
             }
             let is_produce = self.is_produce_next();
+            let changes_users =
+                self.frames.api_key() == Some(ApiKey::AlterUserScramCredentials as i16);
             let Some(frame) = self.frames.take_frame(length) else { break };
             let memory = self.reservation.take_permit();
             self.progress_check = None;
@@ -353,7 +363,13 @@ impl Connection {
                 self.is_front_pending = reply.poll_once(context).is_pending();
             }
             self.muted_until = self.caller.muted_until();
-            self.enqueue(PendingRequest { arrival, reply, is_produce, _memory: memory });
+            self.enqueue(PendingRequest {
+                arrival,
+                reply,
+                is_produce,
+                changes_users,
+                _memory: memory,
+            });
         }
         if self.is_paused() {
             self.progress_check = None;

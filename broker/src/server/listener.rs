@@ -120,7 +120,7 @@ impl AcceptedConnection {
             tokio::time::sleep(self.permit.delay).await;
         }
         let (broker, caller) = (self.broker.clone(), self.caller.clone());
-        let session = SaslSession::new(
+        let mut session = SaslSession::new(
             broker.clone(),
             caller.clone(),
             self.config.clone(),
@@ -132,7 +132,12 @@ impl AcceptedConnection {
             error = &mut handshake => Err(error),
         };
         match stream {
-            Ok(stream) => Connection::new(stream, broker, caller, session, handshake).run().await,
+            Ok(stream) => {
+                if let Some(chain) = stream.peer_chain() {
+                    session.depend_on_certificate(chain);
+                }
+                Connection::new(stream, broker, caller, session, handshake).run().await;
+            }
             // The peer disconnected during the handshake, as port probes and timed-out clients do.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) => session.report_failure(format_args!("TLS: {error}")),

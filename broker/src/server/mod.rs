@@ -9,9 +9,11 @@ mod connection;
 mod frames;
 mod listener;
 mod quota;
+mod revocation;
 mod send;
 mod session;
 mod supervisor;
 
 pub use listener::{BoundListener, bind};
+pub use revocation::ScramSessions;
 pub use supervisor::serve;

@@ -11,6 +11,7 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use authentication::server::{Exchange, INVALID_TOKEN, StepOutcome};
 use authentication::{Error, Mechanism};
@@ -21,9 +22,10 @@ use kafka::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use kafka::{ApiKey, Chunks, Decoder, ErrorCode, Message, RequestHeader, Str};
-use security::Principal;
+use security::{Principal, ScramCredential, ScramMechanism};
 use startup::EnabledMechanism;
 
+use super::revocation::{self, Revocation};
 use crate::api::ConnectionState;
 use crate::blocking;
 use crate::broker::Broker;
@@ -46,6 +48,10 @@ pub(super) struct SaslSession {
     /// The mechanism of the last successful login.
     mechanism: Option<Mechanism>,
     proof: Option<SecretHandle>,
+    /// The stored credential against which the SCRAM login in progress is checked.
+    challenged_with: Option<(ScramMechanism, ScramCredential)>,
+    certificate_revocation: Option<Revocation>,
+    login_revocation: Option<Revocation>,
 }
 
 enum SaslState {
@@ -94,7 +100,42 @@ impl SaslSession {
         let has_sasl = config.listener.security_protocol.has_sasl();
         let state =
             if has_sasl { SaslState::Anonymous { api_versions: 0 } } else { SaslState::Open };
-        Self { broker, caller, config, metrics, state, mechanism: None, proof: None }
+        Self {
+            broker,
+            caller,
+            config,
+            metrics,
+            state,
+            mechanism: None,
+            proof: None,
+            challenged_with: None,
+            certificate_revocation: None,
+            login_revocation: None,
+        }
+    }
+
+    /// Makes the session end when this certificate is no longer trusted.
+    pub(super) fn depend_on_certificate(&mut self, chain: tls::PeerChain) {
+        let listener = self.caller.listener.clone();
+        self.certificate_revocation =
+            Some(revocation::of_certificate(&self.broker, listener, chain));
+    }
+
+    /// Whether a credential of this session has just ended. If not, the task is woken when one does.
+    pub(super) fn poll_revoked(&mut self, context: &mut Context<'_>) -> bool {
+        let pending = [&mut self.certificate_revocation, &mut self.login_revocation];
+        let ended = pending.into_iter().flatten().find_map(|it| match it.as_mut().poll(context) {
+            Poll::Ready(reason) => Some(reason),
+            Poll::Pending => None,
+        });
+        let Some(reason) = ended else { return false };
+        (self.certificate_revocation, self.login_revocation) = (None, None);
+        self.metrics.expired.increment();
+        let (principal, address) = (self.caller.principal().as_str(), self.caller.address);
+        self.metrics
+            .log
+            .warn(format_args!("closing the session of {principal:?} at {address}: {reason}"));
+        true
     }
 
     pub(super) fn is_authenticated(&self) -> bool {
@@ -258,9 +299,12 @@ impl SaslSession {
             PendingLogin::Broker => return self.complete_broker_login(token).map(|()| Vec::new()),
             PendingLogin::Failed(failure) => return Err(failure),
         };
-        let lookup =
-            |user: &str, mechanism| self.broker.image().scram_credential(user, mechanism).cloned();
-        let mut step = || exchange.step(token, now_ms(), lookup);
+        let lookup = |user: &str, mechanism| {
+            let credential = self.broker.image().scram_credential(user, mechanism).cloned();
+            self.challenged_with = credential.clone().map(|it| (mechanism, it));
+            credential
+        };
+        let step = || exchange.step(token, now_ms(), lookup);
         // The Kerberos library reads files.
         let outcome =
             if enabled.mechanism == Mechanism::Gssapi { blocking::in_place(step) } else { step() };
@@ -296,8 +340,17 @@ impl SaslSession {
         &mut self,
         enabled: &EnabledMechanism,
         user: &str,
-        credential_expires_ms: Option<i64>,
+        mut credential_expires_ms: Option<i64>,
     ) -> Result<(), AuthenticationFailure> {
+        if let Some(proved) = self.challenged_with.take() {
+            let outdated =
+                || AuthenticationFailure::of(enabled.mechanism, &Error::InvalidCredentials);
+            let revocation = revocation::of_password(self.broker.clone(), user, proved);
+            self.login_revocation = Some(revocation.ok_or_else(outdated)?);
+        } else if enabled.mechanism == Mechanism::Gssapi {
+            // Not every client can repeat a Kerberos login on an open connection.
+            self.login_revocation = credential_expires_ms.take().map(revocation::of_ticket);
+        }
         if !self.caller.try_set_principal(Principal::user(user)) {
             return Err(AuthenticationFailure::new(
                 "the principal cannot change during re-authentication",
@@ -331,7 +384,10 @@ impl SaslSession {
             })
             .ok_or_else(|| AuthenticationFailure::new("not a broker of this cluster"))?;
         self.broker.membership.images.on_inbound_opened(id);
+        // A broker's session depends only on the cluster secret, so that no other rotation or expiry
+        // interrupts replication.
         self.caller.start_sasl_session(None);
+        (self.certificate_revocation, self.login_revocation) = (None, None);
         (self.state, self.proof) = (SaslState::Open, proof);
         Ok(())
     }

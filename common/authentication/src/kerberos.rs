@@ -31,6 +31,8 @@ pub struct AcceptedToken {
     pub response: Vec<u8>,
     /// The client's principal, once the context is established.
     pub client: Option<String>,
+    /// How long the ticket stays valid, once the context is established.
+    pub lifetime_s: u32,
 }
 
 /// How a listener checks tickets, and names their users.
@@ -45,6 +47,7 @@ pub(crate) struct Login {
     validator: Arc<Validator>,
     context: Box<dyn SecurityContext>,
     awaited: Awaited,
+    lifetime_s: u32,
 }
 
 /// The client's next message. The text is its principal.
@@ -56,7 +59,7 @@ enum Awaited {
 
 pub(crate) enum Step {
     Challenge(Box<Login>, Vec<u8>),
-    User(String),
+    User { name: String, lifetime_s: u32 },
 }
 
 impl Login {
@@ -66,27 +69,32 @@ impl Login {
             context: acceptor.new_context().map_err(failure)?,
             validator,
             awaited: Awaited::Token,
+            lifetime_s: 0,
         })
     }
 
     pub(crate) fn step(mut self, message: &[u8]) -> Result<Step, Error> {
         match std::mem::replace(&mut self.awaited, Awaited::Token) {
-            Awaited::Token => match self.context.accept(message).map_err(failure)? {
-                AcceptedToken { response, client: Some(client) } if response.is_empty() => {
-                    self.offer_layers(client)
+            Awaited::Token => {
+                let AcceptedToken { response, client, lifetime_s } =
+                    self.context.accept(message).map_err(failure)?;
+                self.lifetime_s = lifetime_s;
+                match client {
+                    Some(client) if response.is_empty() => self.offer_layers(client),
+                    client => {
+                        self.awaited = client.map_or(Awaited::Token, Awaited::Acknowledgment);
+                        Ok(Step::Challenge(self.into(), response))
+                    }
                 }
-                AcceptedToken { response, client } => {
-                    self.awaited = client.map_or(Awaited::Token, Awaited::Acknowledgment);
-                    Ok(Step::Challenge(self.into(), response))
-                }
-            },
+            }
             Awaited::Acknowledgment(client) if message.is_empty() => self.offer_layers(client),
             Awaited::Acknowledgment(_) => Err(Error::Malformed),
             Awaited::Choice(client) => match self.context.unwrap(message).map_err(failure)?[..] {
                 [layers, _, _, _, ..] if layers & NO_LAYER != 0 => {
                     let Validator { rules, default_realm, .. } = &*self.validator;
                     let user = rules.apply(&client, default_realm);
-                    user.map(Step::User).ok_or_else(|| Error::UnmappedPrincipal(excerpt(&client)))
+                    user.map(|name| Step::User { name, lifetime_s: self.lifetime_s })
+                        .ok_or_else(|| Error::UnmappedPrincipal(excerpt(&client)))
                 }
                 _ => Err(failure(
                     "the client requires a security layer: use SASL_SSL instead".into(),

@@ -109,9 +109,9 @@ impl Exchange {
         let text = str::from_utf8(message).map_err(|_| Error::Malformed);
         match state {
             ExchangeState::Started(Verifier::Kerberos(validator)) => {
-                self.step_kerberos(kerberos::Login::new(validator)?, message)
+                self.step_kerberos(kerberos::Login::new(validator)?, message, now_ms)
             }
-            ExchangeState::Kerberos(login) => self.step_kerberos(*login, message),
+            ExchangeState::Kerberos(login) => self.step_kerberos(*login, message, now_ms),
             ExchangeState::Started(Verifier::Plain(users)) => authenticate_plain(&users, text?),
             ExchangeState::Started(Verifier::OAuthBearer(validator)) => {
                 authenticate_bearer(&validator, text?, now_ms)
@@ -136,14 +136,16 @@ impl Exchange {
         &mut self,
         login: kerberos::Login,
         message: &[u8],
+        now_ms: i64,
     ) -> Result<StepOutcome, Error> {
         Ok(match login.step(message)? {
             kerberos::Step::Challenge(login, challenge) => {
                 self.0 = ExchangeState::Kerberos(login);
                 StepOutcome::Challenge(challenge)
             }
-            kerberos::Step::User(user) => {
-                StepOutcome::Authenticated { user, response: Vec::new(), expires_ms: None }
+            kerberos::Step::User { name, lifetime_s } => {
+                let expires_ms = Some(now_ms + 1000 * i64::from(lifetime_s));
+                StepOutcome::Authenticated { user: name, response: Vec::new(), expires_ms }
             }
         })
     }

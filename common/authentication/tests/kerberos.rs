@@ -65,7 +65,11 @@ impl SecurityContext for Trusting {
     fn accept(&mut self, token: &[u8]) -> Result<AcceptedToken, String> {
         let ticket = str::from_utf8(token).map_err(|_| "bad\nticket")?;
         let response = if ticket.ends_with('!') { b"proof".into() } else { Vec::new() };
-        Ok(AcceptedToken { response, client: Some(ticket.trim_end_matches('!').into()) })
+        Ok(AcceptedToken {
+            response,
+            client: Some(ticket.trim_end_matches('!').into()),
+            lifetime_s: 60,
+        })
     }
 
     fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, String> {
@@ -94,7 +98,7 @@ fn a_login_ends_only_with_a_wrapped_choice_of_no_security_layer() {
         Ok(StepOutcome::Authenticated {
             user: "alice".into(),
             response: Vec::new(),
-            expires_ms: None,
+            expires_ms: Some(60_000),
         })
     };
     let offer = || Ok(StepOutcome::Challenge(b"w\x01\0\0\0".into()));

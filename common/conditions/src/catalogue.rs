@@ -233,7 +233,8 @@ catalogue! {
         title: "rejected broker registration",
         severity: Severity::Degraded,
         logged_by: LoggedBy::Source,
-        remedy: "stop the rejected process, or correct its node.id, address or release",
+        remedy: "stop the rejected process, or correct its node.id, address, release or access \
+                 rules",
         manual: "docs/operations/addresses.md#duplicate-ids-and-addresses",
     }
     HEALING_BLOCKED {
@@ -292,6 +293,14 @@ catalogue! {
         remedy: "give the key the same value in every file, or set it with `janus config set \
                  broker default`",
         manual: "docs/concepts/retention.md#the-clusters-defaults",
+    }
+    ACCESS_RULES_DIFFER {
+        name: "access_rules_differ",
+        title: "access rules that are not the cluster's",
+        severity: Severity::Notice,
+        logged_by: LoggedBy::Monitor,
+        remedy: "give all brokers the same super.users, and remove janus.access.rules.optional",
+        manual: "docs/security/acls.md#the-clusters-rules",
     }
     INACTIVE_ACL {
         name: "inactive_acl",

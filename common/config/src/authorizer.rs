@@ -1,9 +1,9 @@
-//! Builds the ACL authorizer from a server's settings.
+//! Builds the ACL authorizer and the access rules from a server's settings.
 
-use security::{Authorizer, InvalidPrincipal, Principal};
+use security::{AccessRules, AclMode, Authorizer, InvalidPrincipal, Principal};
 
 use crate::loader::Loader;
-use crate::{Key, Settings, setting};
+use crate::{Key, Listener, Listeners, Settings, setting};
 
 const CLASS: &str = "authorizer.class.name";
 const SUPER_USERS: &str = "super.users";
@@ -23,6 +23,32 @@ impl Settings {
             allow_if_no_acl: self.get(setting!("allow.everyone.if.no.acl.found")),
             audit_only: self.get(setting!(AUDIT_ONLY)),
         })
+    }
+
+    /// What a broker with these settings and listeners enforces.
+    pub fn access_rules(&self, listeners: &Listeners) -> AccessRules {
+        let authorizer = self.authorizer().filter(|it| !it.audit_only);
+        let has_login = |it: &Listener| {
+            let properties = self.listener_security_properties(&it.name, None);
+            let demands_certificate =
+                properties.get("ssl.client.auth").is_some_and(|it| it == "required");
+            it.security_protocol.has_sasl()
+                || (it.security_protocol.has_tls() && demands_certificate)
+        };
+        let all = &listeners.listeners;
+        let is_for_clients = |it: &&Listener| it.name != listeners.inter_broker || all.len() == 1;
+        AccessRules {
+            acls: match &authorizer {
+                None => AclMode::Off,
+                Some(it) if it.allow_if_no_acl => AclMode::AllowByDefault,
+                Some(_) => AclMode::DenyByDefault,
+            },
+            requires_login: all.iter().filter(is_for_clients).all(has_login),
+            super_users: (authorizer.iter().flat_map(|it| &it.super_users))
+                .map(ToString::to_string)
+                .collect(),
+            may_be_weaker: self.get(setting!("janus.access.rules.optional")),
+        }
     }
 
     fn super_users(&self) -> impl Iterator<Item = Result<Principal, InvalidPrincipal>> {

@@ -6,6 +6,7 @@
 
 use std::fs::{File, TryLockError};
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -249,7 +250,20 @@ pub fn format(
         "version=1\ncluster.id={cluster_id}\nnode.id={node_id}\ndirectory.id={}\n",
         format_uuid(&directory_id)
     );
+    close_to_other_users(directory);
     write_meta_properties(directory, &text).map_err(unreadable)
+}
+
+/// Takes all permissions from the users outside a directory's group. That is impossible for a directory
+/// of another owner, in which the server's umask protects the files instead. One that is shared like
+/// `/tmp` stays as it is.
+fn close_to_other_users(directory: &Path) {
+    const OTHERS: u32 = 0o007;
+    const STICKY: u32 = 0o1000;
+    let mode = fs::metadata(directory).map(|it| it.permissions().mode()).unwrap_or_default();
+    if mode & OTHERS != 0 && mode & STICKY == 0 {
+        fs::set_permissions(directory, fs::Permissions::from_mode(mode & !OTHERS)).ok();
+    }
 }
 
 /// Locks and opens a formatted directory. Fails unless it belongs to `node_id`, and to `cluster` if
@@ -260,6 +274,7 @@ pub fn lock_and_open(
     cluster: Option<ClusterId>,
 ) -> Result<FormattedDirectory, DirectoryError> {
     let opened = lock_for_restore(directory, node_id, cluster)?;
+    close_to_other_users(directory);
     match directory.join(RESTORE_MARKER).exists() {
         true => Err(DirectoryError::UnfinishedRestore { path: directory.into() }),
         false => Ok(opened),

@@ -18,6 +18,8 @@ pub struct Key {
     pub kind: Type,
     /// The default value, if there is one.
     pub default: Option<&'static str>,
+    /// What the manual lists in place of `default`, if servers adapt that to their machine or cluster.
+    pub adapted_default: Option<&'static str>,
     /// The constraint on the value, in addition to its type.
     pub check: Constraint,
     /// A one-line description of the key.
@@ -254,6 +256,7 @@ impl Key {
             doc: "",
             scope: Scope::Topic,
             update: UpdateMode::ReadOnly,
+            adapted_default: None,
             synonyms: &[],
             usage: KeySupport::Used,
             internal: false,
@@ -293,6 +296,7 @@ words! {
     per_broker: update = UpdateMode::PerBroker;
     cluster_wide: update = UpdateMode::ClusterWide;
     synonyms(synonyms: &'static [&'static str]): synonyms = synonyms;
+    adapted(rule: &'static str): adapted_default = Some(rule);
     unused: usage = KeySupport::Unused;
     rejected(condition: &'static str): usage = KeySupport::RejectedIf(condition);
     refused: usage = KeySupport::Refused;

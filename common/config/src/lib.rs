@@ -37,6 +37,7 @@ mod protection;
 pub mod providers;
 mod purpose;
 pub mod restart;
+pub mod secrets;
 mod server;
 mod settings;
 mod source;

@@ -13,8 +13,9 @@ use crate::{
 
 /// The prefixes of security keys. An environment variable that nearly matches such a key is treated
 /// as a typo.
-const SECURITY_KEY_PREFIXES: [&str; 12] = [
+const SECURITY_KEY_PREFIXES: [&str; 13] = [
     "authorizer.",
+    "janus.access.",
     "janus.cluster.secret.",
     "janus.jaas.",
     "janus.metrics.ssl.",

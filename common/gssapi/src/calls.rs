@@ -259,6 +259,7 @@ impl SecurityContext for Context {
     fn accept(&mut self, token: &[u8]) -> Result<AcceptedToken, String> {
         let functions = self.functions;
         let (input, mut client) = (Buffer::borrowing(token), functions.empty_name());
+        let mut lifetime_s = 0;
         // SAFETY: The context is null or valid, the credential is valid, and what is null is optional.
         let (needs_more, response) = functions.check_output(|minor, output| unsafe {
             (functions.gss_accept_sec_context)(
@@ -271,12 +272,12 @@ impl SecurityContext for Context {
                 null_mut(),
                 output,
                 null_mut(),
-                null_mut(),
+                &mut lifetime_s,
                 null_mut(),
             )
         })?;
         let client = (!needs_more).then(|| functions.display_name(&client)).transpose()?;
-        Ok(AcceptedToken { response, client })
+        Ok(AcceptedToken { response, client, lifetime_s })
     }
 
     fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, String> {

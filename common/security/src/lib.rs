@@ -10,6 +10,7 @@ mod authorizer;
 mod host;
 mod principal;
 mod quota;
+mod rules;
 mod scram;
 mod token_bucket;
 
@@ -25,6 +26,7 @@ pub use principal::{InvalidPrincipal, Principal};
 pub use quota::{
     EntityName, QuotaEntity, QuotaError, QuotaKey, QuotaValues, Quotas, Rate, resolve_quota,
 };
+pub use rules::{AccessRules, AclMode, WeakerRules};
 pub use scram::{CredentialError, ScramCredential, ScramMechanism};
 pub use token_bucket::{RateLimit, TokenBuckets};
 

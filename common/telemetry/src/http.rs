@@ -2,6 +2,9 @@
 //!
 //! The number of connections, the request size and the duration of an exchange are bounded. A connection is
 //! closed after one response. New connections evict silent ones, and health probes never wait for scrapes.
+//!
+//! In a secured cluster, a request needs a bearer token or a client certificate. Without one, a probe
+//! still gets its status, but not the reason, which may name a topic.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -11,8 +14,8 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::header::CONTENT_TYPE;
-use axum::http::{StatusCode, Uri};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use hyper::Request;
@@ -22,6 +25,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use recorder::{Cursor, EventCategory, ReplicaSample};
+use subtle::ConstantTimeEq;
 use tls::{HandshakeLimiter, HandshakeSlot};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Mutex, Semaphore, mpsc};
@@ -39,6 +43,8 @@ const GRACE_PERIOD: Duration = Duration::from_millis(10);
 /// large or slow.
 const PAGES_MAX: usize = 8;
 const PROBES: [&str; 3] = ["/healthz", "/readyz", "/in-sync"];
+const LOGIN_REQUIRED: &str = "this cluster is secured; send the bearer token that `janus security \
+                              metrics-token` prints (docs/operations/monitoring.md)\n";
 /// The maximum size of an HTTP request line and its headers.
 const REQUEST_BYTES_MAX: usize = 8 << 10;
 /// The time limit for reading a request and sending its response.
@@ -54,6 +60,11 @@ pub trait MonitoredServer: Send + Sync + 'static {
     /// Checks that the server is ready and has caught up after a restart (`/in-sync`).
     fn check_in_sync(&self) -> Result<(), String> {
         self.check_ready()
+    }
+
+    /// Whether the metadata says that the cluster is secured, whatever this server's settings say.
+    fn is_cluster_secured(&self) -> bool {
+        false
     }
 
     /// Checks that the server can stop without an outage (`/can-stop`). `allow_downtime` accepts
@@ -75,8 +86,35 @@ pub type HealthCheckFuture = Pin<Box<dyn Future<Output = Result<(), String>> + S
 
 type MetricsWriter = Arc<dyn Fn(&mut MetricsPage) + Send + Sync>;
 
+/// Who may see more than the status of a probe.
+#[derive(Clone)]
+pub struct MetricsLogin {
+    /// See also [`MonitoredServer::is_cluster_secured`].
+    pub is_required: bool,
+    /// Returns the bearer tokens that are valid now.
+    pub tokens: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+}
+
+struct Gate {
+    login: MetricsLogin,
+    observed: Arc<dyn MonitoredServer>,
+}
+
+impl Gate {
+    fn admits(&self, headers: &HeaderMap) -> bool {
+        let sent = headers.get(AUTHORIZATION).and_then(|it| it.to_str().ok()?.split_once(' '));
+        let is_valid = |(scheme, sent): (&str, &str)| {
+            let matches = |it: &String| it.as_bytes().ct_eq(sent.trim().as_bytes()).into();
+            scheme.eq_ignore_ascii_case("bearer") && (self.login.tokens)().iter().any(matches)
+        };
+        sent.is_some_and(is_valid)
+            || !(self.login.is_required || self.observed.is_cluster_secured())
+    }
+}
+
 /// A bound metrics listener.
 pub struct MetricsListener {
+    pub login: MetricsLogin,
     pub listener: TcpListener,
     pub tls: Option<tls::Acceptor>,
     /// Writes the metrics that do not depend on the server's role.
@@ -85,7 +123,8 @@ pub struct MetricsListener {
 
 /// Serves metrics and health checks over HTTP until the task is dropped.
 pub async fn serve(endpoint: MetricsListener, observed: Arc<dyn MonitoredServer>) {
-    let MetricsListener { listener, tls, extra_metrics } = endpoint;
+    let MetricsListener { login, listener, tls, extra_metrics } = endpoint;
+    let gate = Arc::new(Gate { login, observed: observed.clone() });
     let capacity =
         (procinfo::open_file_limit().unwrap_or(usize::MAX) / 32).clamp(PAGES_MAX, PENDING_MAX);
     let mut slots =
@@ -102,7 +141,14 @@ pub async fn serve(endpoint: MetricsListener, observed: Arc<dyn MonitoredServer>
             }
         };
         let slot = slots.acquire_or_evict().await;
-        let exchange = serve_one_request(stream, slot, tls.clone(), router.clone(), pages.clone());
+        let exchange = serve_one_request(
+            stream,
+            slot,
+            tls.clone(),
+            router.clone(),
+            gate.clone(),
+            pages.clone(),
+        );
         tokio::spawn(async move {
             match timeout(EXCHANGE_DEADLINE, exchange).await {
                 Ok(Ok(())) => {}
@@ -120,20 +166,35 @@ async fn serve_one_request(
     slot: HandshakeSlot,
     tls: Option<tls::Acceptor>,
     router: Router,
+    gate: Arc<Gate>,
     pages: Arc<Semaphore>,
 ) -> std::io::Result<()> {
     let (router, pages, permit) = (&TowerToHyperService::new(router), &pages, &OnceLock::new());
-    let service = service_fn(move |request: Request<Incoming>| async move {
-        if !PROBES.contains(&request.uri().path()) {
+    let gate = &gate;
+    let respond = move |request: Request<Incoming>, has_certificate: bool| async move {
+        let is_admitted = has_certificate || gate.admits(request.headers());
+        let path = request.uri().path();
+        if !PROBES.contains(&path) {
+            if !is_admitted && path != "/can-stop" {
+                let challenge = [(WWW_AUTHENTICATE, "Bearer")];
+                return Ok((StatusCode::UNAUTHORIZED, challenge, LOGIN_REQUIRED).into_response());
+            }
             permit.set(pages.clone().acquire_owned().await).ok();
         }
-        router.call(request).await
-    });
+        router.call(request).await.map(|response| match response.status() {
+            status @ StatusCode::SERVICE_UNAVAILABLE if !is_admitted => {
+                (status, "the reason needs a login\n").into_response()
+            }
+            _ => response,
+        })
+    };
     let served = async {
-        let stream = match tls {
+        let stream: tls::Stream = match tls {
             Some(tls) => tls.accept(socket).await?,
             None => socket.into(),
         };
+        let (respond, has_certificate) = (&respond, stream.peer_chain().is_some());
+        let service = service_fn(move |request| respond(request, has_certificate));
         http1::Builder::new()
             .keep_alive(false)
             .half_close(true)
@@ -281,12 +342,38 @@ mod tests {
         answer
     }
 
-    #[tokio::test]
-    async fn only_the_known_paths_are_served() {
+    async fn start(is_required: bool) -> (std::net::SocketAddr, tokio::task::JoinHandle<()>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let endpoint = MetricsListener { listener, tls: None, extra_metrics: Arc::new(|_| {}) };
-        let serving = tokio::spawn(serve(endpoint, Arc::new(UnhealthyServer)));
+        let login = MetricsLogin { is_required, tokens: Arc::new(|| vec!["right".into()]) };
+        let extra_metrics = Arc::new(|_: &mut _| {});
+        let endpoint = MetricsListener { login, listener, tls: None, extra_metrics };
+        (address, tokio::spawn(serve(endpoint, Arc::new(UnhealthyServer))))
+    }
+
+    #[tokio::test]
+    async fn without_a_login_only_the_status_of_a_probe_is_served() {
+        let (address, serving) = start(true).await;
+        for (path, token, status, shown) in [
+            ("/metrics", "", 401, "metrics-token"),
+            ("/recorder", "righ", 401, "metrics-token"),
+            ("/metrics", "right", 200, "temperature"),
+            ("/healthz", "", 200, "ok"),
+            ("/in-sync", "wrong", 503, "the reason needs a login"),
+            ("/can-stop", "", 503, "the reason needs a login"),
+            ("/in-sync", "right", 503, "not well"),
+        ] {
+            let request = format!("GET {path} HTTP/1.1\r\nAuthorization: Bearer {token}\r\n\r\n");
+            let response = send_request(address, &request).await;
+            assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{path}: {response}");
+            assert!(response.contains(shown), "{path}: {response}");
+        }
+        serving.abort();
+    }
+
+    #[tokio::test]
+    async fn only_the_known_paths_are_served() {
+        let (address, serving) = start(false).await;
         let get =
             async |path: &str| send_request(address, &format!("GET {path} HTTP/1.1\r\n\r\n")).await;
         assert!(get("/metrics").await.ends_with(

@@ -28,7 +28,7 @@ mod rotation;
 pub use build::write_build_metrics;
 pub use condition_monitor::{ConditionMonitor, write_condition_metrics};
 pub use histogram::{Counter, Histogram, HistogramSnapshot};
-pub use http::{HealthCheckFuture, MetricsListener, MonitoredServer, serve};
+pub use http::{HealthCheckFuture, MetricsListener, MetricsLogin, MonitoredServer, serve};
 pub use levels::LogLevels;
 pub use log_limit::LogRateLimiter;
 pub use logging::{LogFormat, LoggingConfig, init_logging};

@@ -30,7 +30,20 @@ struct Rejection {
     reason: String,
 }
 
-#[derive(Debug)]
+/// The certificates that a peer has presented, leaf first. There is at least one.
+#[derive(Clone, Debug)]
+pub struct PeerChain(pub(crate) Vec<CertificateDer<'static>>);
+
+impl PeerChain {
+    /// The first Unix time after `now_ms` at which one of the certificates has expired.
+    pub fn next_expiry_ms(&self, now_ms: i64) -> i64 {
+        let ends = self.0.iter().filter_map(|it| Certificate::parse(it)).map(|it| it.not_after);
+        let expired = ends.map(|it| it.saturating_add(1).saturating_mul(1000));
+        expired.filter(|it| *it > now_ms).min().unwrap_or(i64::MAX)
+    }
+}
+
+#[derive(Clone, Debug)]
 pub(crate) struct TrustedCertificates {
     pinned: Vec<CertificateDer<'static>>,
     /// The trusted certificates that may act as certificate authorities.

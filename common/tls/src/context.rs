@@ -10,7 +10,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
-use crate::chain::Side;
+use crate::chain::{Side, TrustedCertificates};
 use crate::stores::{Certificates, Identity, RawStore, pem};
 use crate::verify::Verifier;
 use crate::{Certificate, Error, Properties, non_empty_property};
@@ -55,6 +55,8 @@ pub(crate) struct TlsContext {
     pub(crate) pem: PemStores,
     pub(crate) chain: Vec<Certificate>,
     pub(crate) trusted: Vec<Certificate>,
+    /// `None` without a trust store.
+    pub(crate) trust: Option<TrustedCertificates>,
 }
 
 impl TlsContext {
@@ -79,6 +81,7 @@ impl TlsContext {
             pem.trusted = Some(pem::encode_certificates(&certificates));
             verifier = Some(Verifier::new(certificates, &provider));
         }
+        let trust = verifier.as_ref().map(|it| it.trust.clone());
         let config = match side {
             Side::Server => server_config(properties, provider, key, verifier)?,
             Side::Client => {
@@ -88,7 +91,7 @@ impl TlsContext {
                 client_config(properties, provider, key, verifier)?
             }
         };
-        Ok(Self { inputs, config, pem, chain, trusted })
+        Ok(Self { inputs, config, pem, chain, trusted, trust })
     }
 
     /// Fails if the key store's certificate has expired or is not valid yet, so peers would reject

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{ServerName, UnixTime};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::chain::Side;
+use crate::chain::{PeerChain, Side};
 use crate::context::{Config, ContextInputs, TlsContext, system_roots};
 use crate::stores::pem::encode_certificates;
 use crate::stream::{ReadAheadSocket, Stream};
@@ -139,6 +139,15 @@ impl Acceptor {
 
     pub fn stores(&self) -> &CertificateStores {
         &self.0
+    }
+
+    /// Checks the certificates of an earlier handshake against the current trust store and time. The
+    /// error is the reason why they are no longer trusted.
+    pub fn verify_client(&self, PeerChain(chain): &PeerChain) -> Result<(), String> {
+        let context = self.0.context();
+        let trust = context.trust.as_ref().ok_or("the listener has no trust store")?;
+        let verified = trust.verify(Side::Client, &chain[0], &chain[1..], UnixTime::now());
+        verified.map_err(|it| crate::chain::error_message(&it))
     }
 
     /// Waits for the first byte and returns whether it starts a TLS handshake. Fails with `UnexpectedEof`

@@ -22,6 +22,7 @@ mod verify;
 mod zookeeper;
 
 pub use certificate::Certificate;
+pub use chain::PeerChain;
 pub use context::PemStores;
 pub use endpoint::{Acceptor, CertificateStores, Connector};
 pub use error::Error;

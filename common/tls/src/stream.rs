@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
-use crate::Certificate;
+use crate::{Certificate, PeerChain};
 
 const READ_AHEAD_BYTES_MIN: usize = 4 << 10;
 const READ_AHEAD_BYTES_MAX: usize = 128 << 10;
@@ -59,6 +59,12 @@ impl Stream {
     pub fn peer_certificate(&self) -> Option<Certificate> {
         let Inner::Encrypted(stream) = &self.0 else { return None };
         Certificate::parse(stream.get_ref().1.peer_certificates()?.first()?)
+    }
+
+    pub fn peer_chain(&self) -> Option<PeerChain> {
+        let Inner::Encrypted(stream) = &self.0 else { return None };
+        let chain = stream.get_ref().1.peer_certificates().filter(|it| !it.is_empty())?;
+        Some(PeerChain(chain.to_vec()))
     }
 
     /// Whether the peer has closed its side, even if some of its data is still unread.

@@ -20,7 +20,7 @@ use crate::stores::Certificates;
 
 #[derive(Debug)]
 pub(crate) struct Verifier {
-    trust: TrustedCertificates,
+    pub(crate) trust: TrustedCertificates,
     subjects: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
     pub(crate) verify_hostname: bool,

@@ -251,7 +251,9 @@ fn may_submit(peer: Peer, command: &Command) -> bool {
             None => peer.role == Role::Broker,
         },
         Command::RegisterController(it) => is(Role::Controller, it.id),
-        Command::DeclareSettings(_) | Command::PublishDeletionDefaults(_) => false,
+        Command::DeclareSettings(_)
+        | Command::DeclareAccessRules(_)
+        | Command::PublishDeletionDefaults(_) => false,
         Command::FenceBroker { .. }
         | Command::UnfenceBroker { .. }
         | Command::BeginControlledShutdown { .. }

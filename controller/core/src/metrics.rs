@@ -100,6 +100,11 @@ impl MonitoredServer for MetricsSource {
         }
     }
 
+    fn is_cluster_secured(&self) -> bool {
+        let newest = self.publication.newest_cached_image();
+        newest.is_some_and(|it| metadata::access_rules::of_cluster(&it.image).is_secured())
+    }
+
     fn can_stop(&self, allow_downtime: bool) -> HealthCheckFuture {
         Box::pin(crate::can_stop::check(self.peers.clone(), allow_downtime))
     }

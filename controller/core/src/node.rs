@@ -204,6 +204,7 @@ impl ControllerNode {
             build: options.build.clone(),
             declared: grpc::DeclaredSettings {
                 min_insync_replicas: options.defaults.min_insync_replicas,
+                access_rules: None,
             },
             leadership: leadership.clone(),
             peers: peers.clone(),
@@ -231,6 +232,9 @@ impl ControllerNode {
         });
         let mut watching = JoinSet::new();
         watching.spawn(conditions.check_periodically());
+        if let Some(cleaner) = multiplexer.credential_cleaner(publication.clone()) {
+            watching.spawn(cleaner);
+        }
         for listener in metrics_endpoints {
             watching.spawn(telemetry::serve(listener, observer.clone()));
         }

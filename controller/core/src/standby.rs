@@ -121,7 +121,7 @@ impl StandbyRegistrar {
             principal: format!("controller {}", self.me.id),
             client: String::new(),
             forwarded: None,
-            declared: Some(self.declared),
+            declared: Some(self.declared.clone()),
             build: Some(features::to_wire(&self.build)),
         });
         request.set_timeout(SUBMIT_DEADLINE);

@@ -7,6 +7,7 @@ use config::{DynamicSettings, Settings, Type};
 use super::election::{ElectionRules, edit_partition_and_elect};
 use super::state::{CommandContext, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};
 use super::{AlterConfigs, CommandResult, ConfigOperation, min_isr, tier_settings, topic};
+use crate::access_rules::ACCESS_RULES;
 use crate::deletion_defaults::DELETION_DEFAULTS;
 use crate::{ClusterImage, Config, ConfigResource, ControlError, Partition, Record};
 
@@ -16,7 +17,7 @@ const CONFIG_BYTES_MAX: usize = 1_000_000;
 
 /// Whether the controller keeps this cluster-wide key for itself, so that clients do not see it.
 pub fn is_internal_config(key: &str) -> bool {
-    key == min_isr::MIN_ISR_SOURCES || key == DELETION_DEFAULTS
+    [min_isr::MIN_ISR_SOURCES, DELETION_DEFAULTS, ACCESS_RULES].contains(&key)
 }
 
 /// Handles AlterConfigs and IncrementalAlterConfigs. Returns no records if nothing changes.
@@ -27,9 +28,8 @@ pub(super) fn alter(state: CommandContext<'_>, request: &AlterConfigs) -> Comman
     let mut after = apply_config_operations(&before, request)?;
     validate_config_change(state, &request.resource, &before, &after)?;
     if request.resource == ConfigResource::BrokerDefault {
-        after.remove(DELETION_DEFAULTS);
-        after
-            .extend(before.get_key_value(DELETION_DEFAULTS).map(|it| (it.0.clone(), it.1.clone())));
+        after.retain(|key, _| !is_internal_config(key));
+        after.extend(before.clone().into_iter().filter(|(key, _)| is_internal_config(key)));
         min_isr::apply_users_change(state.image, request, &before, &mut after);
     }
     let deleted_tiers = tier_settings::deletions_on_disable(state.image, request, &before, &after)?;

@@ -49,11 +49,11 @@ pub use self::state::{ControllerSettings, effective_min_isr};
 pub use self::tier::TierCommand;
 pub use self::tier_settings::is_enabled as enables_tiering;
 pub use self::topic::check_name as check_topic_name;
-use crate::deletion_defaults;
 use crate::{
     BrokerId, ClusterImage, ConfigResource, Controller, ControllerId, Listener, ModeRecord, Record,
     ReplicaState, TopicPartition, UserCredential, deletion_proof,
 };
+use crate::{access_rules, deletion_defaults};
 pub use placement::{
     brokers_without_rack, can_grow, default_replication_factor, empty_brokers,
     topics_lacking_replicas,
@@ -188,6 +188,9 @@ pub enum Command {
     /// The active controller adds this after a heartbeat. It is never sent either.
     #[serde(skip)]
     PublishDeletionDefaults(deletion_defaults::Files),
+    /// Like [`Self::DeclareSettings`], for a broker.
+    #[serde(skip)]
+    DeclareAccessRules(access_rules::Declaration),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -315,8 +318,10 @@ fn decide_changes(
         Command::PublishDeletionDefaults(files) => {
             Ok(Vec::from_iter(deletion_defaults::publish(image, files)))
         }
+        Command::DeclareAccessRules(it) => Ok(Vec::from_iter(access_rules::declare(image, it))),
         Command::UnregisterBroker { id } => {
-            broker::unregister(state, *id).map(|it| min_isr::with_consequences(state, it))
+            let records = min_isr::with_consequences(state, broker::unregister(state, *id)?);
+            Ok(access_rules::after_removal(image, records))
         }
         Command::FenceBroker { id, epoch } => broker::fence(state, *id, *epoch),
         Command::UnfenceBroker { id, epoch } => broker::unfence(state, *id, *epoch),
@@ -438,6 +443,9 @@ pub enum ControlError {
     AuthorizationFailed(ResourceType),
     #[error("the controller mutation quota is exceeded; retry after the throttle time")]
     ThrottlingQuotaExceeded,
+    /// Only a broker that has declared its rules gets this.
+    #[error("{0}")]
+    WeakerAccessRules(security::WeakerRules),
 }
 
 fn quoted(name: Option<&str>) -> String {

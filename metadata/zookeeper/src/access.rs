@@ -13,12 +13,9 @@ use zookeeper_client::{
 
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The subtrees that may contain credentials.
-const PRIVATE_PATHS: [&str; 3] = ["/config/users", "/config/brokers", "/delegation_token/tokens"];
-
 static OPEN: [Acl; 1] = [Acl::new_const(Permission::ALL, "world", "anyone")];
-static PRIVATE: [Acl; 1] = [Acl::new_const(Permission::ALL, "auth", "")];
-static READABLE: [Acl; 2] = [
+pub(crate) static PRIVATE: [Acl; 1] = [Acl::new_const(Permission::ALL, "auth", "")];
+pub(crate) static READABLE: [Acl; 2] = [
     Acl::new_const(Permission::ALL, "auth", ""),
     Acl::new_const(Permission::READ, "world", "anyone"),
 ];
@@ -87,8 +84,7 @@ fn certificates(tls: &tls::Connector) -> Result<TlsCerts, Error> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AclPolicy {
     Open,
-    /// As in Kafka: only the creator can write, and anyone can read the znodes that hold no
-    /// credentials.
+    /// Only the creator can read or write, because paths and values name topics, users and ACLs.
     Protected,
 }
 
@@ -97,21 +93,15 @@ impl AclPolicy {
         if security.set_acl { Self::Protected } else { Self::Open }
     }
 
-    pub(crate) fn persistent(self, path: &str) -> CreateOptions<'static> {
-        CreateMode::Persistent.with_acls(Acls::new(self.acls(path)))
+    pub(crate) fn persistent(self) -> CreateOptions<'static> {
+        CreateMode::Persistent.with_acls(self.acls())
     }
 
-    pub(crate) fn ephemeral(self, path: &str) -> CreateOptions<'static> {
-        CreateMode::Ephemeral.with_acls(Acls::new(self.acls(path)))
+    pub(crate) fn ephemeral(self) -> CreateOptions<'static> {
+        CreateMode::Ephemeral.with_acls(self.acls())
     }
 
-    pub(crate) fn acls(self, path: &str) -> &'static [Acl] {
-        match self {
-            Self::Open => &OPEN,
-            Self::Protected if PRIVATE_PATHS.iter().any(|private| path.starts_with(private)) => {
-                &PRIVATE
-            }
-            Self::Protected => &READABLE,
-        }
+    fn acls(self) -> Acls<'static> {
+        Acls::new(if self == Self::Open { &OPEN } else { &PRIVATE })
     }
 }

@@ -108,7 +108,7 @@ async fn probe_write_denial(
     let mut writer = root.new_multi_writer();
     for parent in parents {
         let path = format!("{parent}{name}");
-        writer.add_create(&path, data, &access.persistent(&path))?;
+        writer.add_create(&path, data, &access.persistent())?;
         writer.add_delete(&path, None)?;
     }
     writer.add_check_version(&name, 0)?;

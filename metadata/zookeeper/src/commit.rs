@@ -210,7 +210,7 @@ async fn try_write(
     for change in changes {
         match change {
             Change::Create { path, data } => {
-                writer.add_create(path, data, &term.access.persistent(path))?
+                writer.add_create(path, data, &term.access.persistent())?
             }
             Change::Set { path, data } => writer.add_set_data(path, data, None)?,
             Change::Delete { path } => writer.add_delete(path, None)?,
@@ -260,7 +260,7 @@ async fn recreate_offset_znode(
         (JANUS, coordination::encode_format(format)),
         (OFFSET, coordination::encode_offset(format, offset, Uuid::nil(), None)),
     ] {
-        let options = term.access.persistent(path);
+        let options = term.access.persistent();
         match retry_on_connection_loss(|| term.client.create(path, &data, &options)).await {
             Ok(_) | Err(Error::NodeExists) => {}
             Err(error) => return Err(error),

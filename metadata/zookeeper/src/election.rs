@@ -400,11 +400,7 @@ impl ElectionTask {
             writer.add_delete(CONTROLLER, None)?;
         }
         let access = AclPolicy::of(&self.config.security);
-        let kind = if left.is_some() {
-            access.persistent(CONTROLLER)
-        } else {
-            access.ephemeral(CONTROLLER)
-        };
+        let kind = if left.is_some() { access.persistent() } else { access.ephemeral() };
         writer.add_create(CONTROLLER, &lock, &kind)?;
         match writer.commit().await.map_err(Error::from) {
             Ok(results) => {

@@ -2,9 +2,9 @@
 //! inherited.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use zookeeper_client::{Client, Error};
+use zookeeper_client::{Acl, Client, Error};
 
-use crate::access::AclPolicy;
+use crate::access::{PRIVATE, READABLE};
 use crate::commit::descendants;
 use crate::config::EnsembleSettings;
 use crate::session::{children, retry_on_connection_loss};
@@ -38,7 +38,8 @@ pub(crate) async fn protect_tree(
             paths.push(root);
         }
     }
-    let changes = stream::iter(paths).map(|path| restrict_world_acl(client.clone(), path));
+    let changes =
+        stream::iter(paths).map(|path| restrict_world_acl(client.clone(), path, &PRIVATE));
     let changes: Vec<bool> = changes.buffered(REQUESTS_IN_FLIGHT).try_collect().await?;
     let changed = changes.iter().filter(|changed| **changed).count();
     tracing::info!("Checked the ACLs of {} znodes and restricted {changed}", changes.len());
@@ -55,15 +56,14 @@ pub(crate) async fn protect_tree(
 /// client library restores its watches before it has logged in, and would lose its session.
 pub(crate) async fn protect_builtin_znodes(root: &Client) -> Result<(), Error> {
     for path in ["/", "/zookeeper", "/zookeeper/quota"] {
-        restrict_world_acl(root.clone(), path.into()).await?;
+        restrict_world_acl(root.clone(), path.into(), &READABLE).await?;
     }
     Ok(())
 }
 
 /// Replaces only the `world` entries of a znode's ACL, and keeps those of other identities. Returns
 /// whether the ACL changed.
-async fn restrict_world_acl(client: Client, path: String) -> Result<bool, Error> {
-    let wanted = AclPolicy::Protected.acls(&path);
+async fn restrict_world_acl(client: Client, path: String, wanted: &[Acl]) -> Result<bool, Error> {
     let changed = retry_on_connection_loss(|| async {
         let (mut acls, _) = client.get_acl(&path).await?;
         if acls.iter().all(|acl| acl.scheme() != "world" || wanted.contains(acl)) {

@@ -80,7 +80,7 @@ async fn verify_ensemble_and_register(
         check_usable(&root, ensemble, config).await?;
     }
     if !ensemble.chroot.is_empty() && read(&root, &ensemble.chroot).await?.is_none() {
-        let options = access.persistent("/");
+        let options = access.persistent();
         retry_on_connection_loss(|| root.mkdir(&ensemble.chroot, &options)).await?;
     }
     retry_on_connection_loss(|| create_missing_base_znodes(&client, access, term)).await?;
@@ -213,7 +213,7 @@ async fn create_missing_base_znodes(
     let mut missing = Vec::new();
     for (found, (path, data)) in join_all(checks).await.into_iter().zip(&base) {
         if found?.is_none() {
-            missing.push(client.create(path, data, &access.persistent(path)));
+            missing.push(client.create(path, data, &access.persistent()));
         }
     }
     for created in join_all(missing).await {

@@ -95,7 +95,7 @@ async fn try_claim_ephemeral(
             }
             writer.add_delete(path, Some(stat.version))?;
         }
-        writer.add_create(path, data, &access.ephemeral(path))?;
+        writer.add_create(path, data, &access.ephemeral())?;
         match writer.commit().await.map_err(Error::from) {
             // Loop and read the znode again, because this or another session has just created or
             // modified it.

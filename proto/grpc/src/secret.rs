@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, RwLock, RwLockReadGuard, Weak};
 use std::{fmt, io};
 
+use sha2::{Digest, Sha256};
 use util::{locks, text};
 
 /// The minimum length of the cluster secret. A shorter one could be guessed.
@@ -83,6 +84,22 @@ impl Secret {
             .map(|new| keys.iter().find(|old| *old == new).unwrap_or(new).clone())
             .collect();
         Ok(changed)
+    }
+
+    /// A key for another `purpose` from each accepted secret, beginning with the primary one. None of
+    /// them reveals its secret.
+    pub fn derive_keys(&self, purpose: &str) -> Vec<[u8; 32]> {
+        let derive = |key: &Key| Sha256::digest([purpose.as_bytes(), b":", key].concat()).into();
+        self.keys().iter().map(derive).collect()
+    }
+
+    /// The bearer tokens of the metrics listener. The Helm chart computes the first one too.
+    pub fn metrics_tokens(&self) -> Vec<String> {
+        self.derive_keys("janus-metrics").iter().map(hex::encode).collect()
+    }
+
+    pub fn metrics_token(&self) -> String {
+        self.metrics_tokens().swap_remove(0)
     }
 
     pub(crate) fn primary(&self) -> Key {

@@ -1,6 +1,7 @@
 //! The directory that serves a local cluster as its bucket for tiered storage.
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
@@ -23,8 +24,12 @@ impl LocalCluster {
                 let reason = format!("the cluster already has the bucket {url}; omit --tiered");
                 return Err(UsageError::new(reason).into());
             }
-            None => fs::create_dir_all(self.bucket())
-                .with_context(|| format!("create directory {}", self.bucket().display()))?,
+            None => {
+                deployment::secure::create_private_directory(&self.data)?;
+                let created =
+                    fs::DirBuilder::new().recursive(true).mode(0o750).create(self.bucket());
+                created.with_context(|| format!("create directory {}", self.bucket().display()))?;
+            }
         }
         Ok(self.bucket_url())
     }

@@ -26,10 +26,13 @@ impl LocalCluster {
         Probe::local(self.clone()).status().await
     }
 
+    pub fn secret(&self) -> Result<Secret> {
+        Ok(Secret::read(&self.data.join(SECRET_FILE))?)
+    }
+
     /// The credentials with which tools authenticate to this cluster's controllers.
     pub fn controller_credentials(&self, cluster_id: &str) -> Result<Credentials> {
-        let secret = Secret::read(&self.data.join(SECRET_FILE))?;
-        Ok(tool_credentials(&secret, cluster_id, &self.client_credentials))
+        Ok(tool_credentials(&self.secret()?, cluster_id, &self.client_credentials))
     }
 
     /// Sends DescribeQuorum to the local controllers.

@@ -1,6 +1,7 @@
 //! Creates a cluster and starts its servers.
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 
 use anyhow::{Context, Result, bail};
 use config::address::ZooKeeperConnectString;
@@ -79,8 +80,7 @@ impl LocalCluster {
     /// Creates the cluster if needed and starts its stopped servers. They are ready once
     /// [`LocalCluster::wait_until_ready_restarting_exited`] has returned.
     pub async fn up_without_waiting(&self, options: &UpOptions) -> Result<StartResult> {
-        fs::create_dir_all(&self.data)
-            .with_context(|| format!("create directory {}", self.data.display()))?;
+        secure::create_private_directory(&self.data)?;
         let _lock = lock(&self.data).await?;
         let (mut state, mut started) = match self.state_if_any()? {
             Some(state) => self.validate_and_update_existing(state, options)?,
@@ -228,7 +228,10 @@ impl LocalCluster {
             let folder = server.id.directory(&self.data);
             // Delete any files left by an earlier, failed attempt to create the cluster.
             remove_directory(&folder)?;
-            fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+            fs::DirBuilder::new()
+                .mode(0o750)
+                .create(&folder)
+                .with_context(|| format!("create {}", folder.display()))?;
             if server.id.role == Role::ZooKeeper {
                 zookeeper::write_files(server, state, &self.data, self.zookeeper_sync_limit)?;
                 continue;

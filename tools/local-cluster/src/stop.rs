@@ -119,9 +119,7 @@ impl LocalCluster {
                 _ => {}
             }
         }
-        // Remove the cluster's directory if it is empty. Ignore the error if it still contains
-        // unrelated files.
-        let _ = fs::remove_dir(&self.data);
+        secure::remove_directory_if_unused(&self.data);
         Ok(())
     }
 

@@ -59,9 +59,9 @@ table! {
     /// ZooKeeper connection string: comma-separated host:port addresses, optionally followed by a
     /// chroot path. The default port is 2181. A host name may resolve to several servers.
     "zookeeper.connect": string, connect, both;
-    /// Session timeout requested from ZooKeeper. A server whose session expires is considered
-    /// failed. If this is not set and `broker.session.timeout.ms` is, that value is used.
-    "zookeeper.session.timeout.ms": int = "18000", at_least(1), both;
+    /// Session timeout requested from ZooKeeper. A server whose session expires is considered failed.
+    "zookeeper.session.timeout.ms": int = "18000", at_least(1), both,
+        adapted("broker.session.timeout.ms if that is set, or else 18000");
     /// Timeout for connecting to ZooKeeper. Defaults to the session timeout.
     "zookeeper.connection.timeout.ms": int, at_least(1), both, unused;
     /// Maximum number of outstanding requests to ZooKeeper.

@@ -71,7 +71,8 @@ table! {
     "offsets.topic.num.partitions": int = "50", at_least(1), broker;
     /// Replication factor of the offsets topic. If it is set, the topic is not created until this many
     /// brokers are registered. Otherwise the topic gains replicas as brokers join.
-    "offsets.topic.replication.factor": short = "3", at_least(1), broker;
+    "offsets.topic.replication.factor": short = "3", at_least(1), broker,
+        adapted("the number of brokers, up to 3");
     /// Segment size of the offsets topic.
     "offsets.topic.segment.bytes": int = "104857600", at_least(1), broker;
     /// Interval between assignment updates for a streams group.

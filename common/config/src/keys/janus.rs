@@ -58,8 +58,8 @@ table! {
     "janus.replaced.throttled.rates": string, broker, per_broker, internal;
     /// Whether a broker fences itself when it cannot renew its lease before it expires.
     "janus.self.fencing": boolean = "true", broker;
-    /// Address of the unauthenticated HTTP listener for /metrics, /events, /healthz and /readyz. If
-    /// empty, the listener is disabled.
+    /// Address of the HTTP listener for metrics, events and health probes. If empty, the listener is
+    /// disabled.
     "janus.metrics.listener": list = "", each("", "HOST:PORT"), both;
     /// Idle time after which a partition is flushed to disk, so that it does not need log recovery
     /// at the next startup.
@@ -78,11 +78,12 @@ table! {
     "janus.fetch.zero.copy.enable": boolean = "false", broker;
     /// The broker checks every read, whatever the value. Only janus.fetch.zero.copy.enable skips the check.
     "janus.fetch.check.expiration.ms": long = "0", at_least(0), broker, cluster_wide, unused;
-    /// Memory for the newest records of all partitions. The default is at most 1/64 of the memory limit.
-    "janus.log.tail.cache.bytes": long = "33554432", at_least(0), broker;
-    /// Total size of unread responses beyond which each connection is limited to 1 MiB. The default
-    /// is at most 1/8 of the memory limit.
-    "janus.queued.max.response.bytes": long = "268435456", at_least(1), broker;
+    /// Memory for the newest records of all partitions.
+    "janus.log.tail.cache.bytes": long = "33554432", at_least(0), broker,
+        adapted("32 MiB, at most 1/64 of the memory limit");
+    /// Total size of unread responses beyond which each connection is limited to 1 MiB.
+    "janus.queued.max.response.bytes": long = "268435456", at_least(1), broker,
+        adapted("256 MiB, at most 1/8 of the memory limit");
     /// Memory for the metrics that clients push. Further series are dropped.
     "janus.telemetry.memory.bytes": long = "33554432", at_least(0), broker;
     /// The limit on topics, partitions, groups and other elements in a client's request, in addition to five

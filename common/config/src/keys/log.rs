@@ -35,9 +35,9 @@ table! {
     "log.cleaner.threads": int = "1", at_least(0), broker, cluster_wide;
     /// Time that the log cleaner waits when no partition needs compaction.
     "log.cleaner.backoff.ms": long = "15000", at_least(0), broker, cluster_wide;
-    /// Total memory for the offset maps that the log cleaner uses to deduplicate keys. The default
-    /// is at most 1/16 of the memory limit.
-    "log.cleaner.dedupe.buffer.size": long = "134217728", broker, cluster_wide;
+    /// Total memory for the offset maps that the log cleaner uses to deduplicate keys.
+    "log.cleaner.dedupe.buffer.size": long = "134217728", broker, cluster_wide,
+        adapted("128 MiB, at most 1/16 of the memory limit");
     /// Total memory for the log cleaner's I/O buffers.
     "log.cleaner.io.buffer.size": int = "524288", at_least(0), broker, cluster_wide, unused;
     /// Maximum load factor of the log cleaner's offset map.

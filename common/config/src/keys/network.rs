@@ -52,15 +52,17 @@ table! {
     "max.connection.creation.rate": int = "2147483647", at_least(0), broker, cluster_wide;
     /// Maximum number of queued requests before the broker stops reading from sockets.
     "queued.max.requests": int = "500", at_least(1), broker, unused;
-    /// Maximum total size of in-flight client requests before the broker stops reading from
-    /// sockets. Set to -1 for no limit. The default is at most 1/8 of the memory limit.
-    "queued.max.request.bytes": long = "268435456", between_or(1, i64::MAX, -1), broker;
+    /// Maximum total size of in-flight client requests before the broker stops reading from sockets. Set to
+    /// -1 for no limit.
+    "queued.max.request.bytes": long = "268435456", between_or(1, i64::MAX, -1), broker,
+        adapted("256 MiB, at most 1/8 of the memory limit");
     /// Maximum number of partitions described in one response.
     "max.request.partition.size.limit": int = "2000", at_least(1), broker;
     /// Maximum number of cached incremental fetch sessions.
     "max.incremental.fetch.session.cache.slots": int = "1000", at_least(0), broker;
-    /// Maximum size of a fetch response. The default is at most 1/32 of the memory limit.
-    "fetch.max.bytes": int = "57671680", at_least(1024), broker;
+    /// Maximum size of a fetch response.
+    "fetch.max.bytes": int = "57671680", at_least(1024), broker,
+        adapted("55 MiB, at most 1/32 of the memory limit");
     /// Number of requests between purges of the fetch purgatory.
     "fetch.purgatory.purge.interval.requests": int = "1000", broker, unused;
     /// Number of requests between purges of the produce purgatory.

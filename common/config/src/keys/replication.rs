@@ -3,9 +3,10 @@
 use crate::key::table;
 
 table! {
-    /// Number of replica fetchers per source broker. The default is raised to a quarter of
-    /// num.network.threads, at most 8. A change applies to a partition with its next leader epoch.
-    "num.replica.fetchers": int = "1", at_least(1), broker, cluster_wide;
+    /// Number of replica fetchers per source broker. A change applies to a
+    /// partition with its next leader epoch.
+    "num.replica.fetchers": int = "1", at_least(1), broker, cluster_wide,
+        adapted("a quarter of num.network.threads, from 1 to 8");
     /// Backoff before retrying a failed replica fetch.
     "replica.fetch.backoff.ms": int = "1000", at_least(0), broker, unused;
     /// Maximum number of bytes per partition that a follower requests in one fetch.

@@ -20,6 +20,9 @@ table! {
     "janus.sasl.oauthbearer.allow.unsigned": boolean = "false", broker;
     /// HTTP proxy through which the JWKS is fetched, such as http://proxy.example:3128.
     "janus.sasl.oauthbearer.jwks.proxy.url": string, broker;
+    /// Time for which the connections of a SCRAM user stay open after its password was replaced. A lower
+    /// value also shortens the periods that have begun.
+    "janus.sasl.replaced.password.grace.ms": int = "3600000", at_least(0), broker, cluster_wide;
     /// Interval between checks for changed keystores, truststores and cluster secrets. Set to 0 to
     /// disable reloading.
     "janus.security.reload.interval.ms": long = "5000", at_least(0), both;
@@ -83,12 +86,11 @@ table! {
     "sasl.login.retry.backoff.ms": long = "100", both, unused;
     /// SASL mechanism for connections to controllers.
     "sasl.mechanism.controller.protocol": string = "GSSAPI", both, unused;
-    /// SASL mechanism for inter-broker connections. If not set, brokers log in with the cluster secret.
+    /// SASL mechanism for inter-broker connections, if the cluster has no secret.
     "sasl.mechanism.inter.broker.protocol": string = "GSSAPI", both;
     /// Whether OAuth tokens for any audience are accepted if no expected audience is set.
     "sasl.oauthbearer.allow.unverified.audience": boolean = "false", both;
-    /// Whether OAuth tokens of any issuer are accepted if no expected issuer is set. If this is set to
-    /// false, a listener needs an expected issuer. If it is not set, any issuer is accepted with a warning.
+    /// Whether OAuth tokens of any issuer are accepted if no expected issuer is set.
     "sasl.oauthbearer.allow.unverified.issuer": boolean = "false", both;
     /// Algorithm used to sign OAuth assertions.
     "sasl.oauthbearer.assertion.algorithm": string = "RS256",

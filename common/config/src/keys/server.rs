@@ -12,9 +12,10 @@ table! {
     "process.roles": list, one_of(&["broker", "controller"]), both;
     /// Rack or availability zone of this broker. Replicas are distributed across racks.
     "broker.rack": string, broker;
-    /// Directory that stores partition data. Used if log.dirs is not set. A new broker needs one of the
-    /// two keys: the default applies only if that directory already has the broker's data.
-    "log.dir": list = "/tmp/kafka-logs", broker;
+    /// Directory that stores partition data. Used if log.dirs is not set. A new broker needs one of the two
+    /// keys: the default applies only if that directory already has the broker's data.
+    "log.dir": list = "/tmp/kafka-logs", broker,
+        adapted("none for a new server");
     /// Comma-separated directories that store partition data.
     "log.dirs": list, broker;
     /// Log directories that get no new replicas. A dynamic value of * cordons the whole broker.
@@ -32,12 +33,12 @@ table! {
     "controlled.shutdown.enable": boolean = "true", broker;
     /// Number of threads for background tasks.
     "background.threads": int = "10", at_least(1), broker, cluster_wide, unused;
-    /// Maximum number of threads that sync the logs of one log directory. The default is raised to
-    /// twice the number of CPU cores.
-    "num.io.threads": int = "8", at_least(1), broker, cluster_wide;
-    /// Number of threads that handle requests and replication. The default is replaced by the number of
-    /// CPU cores.
-    "num.network.threads": int = "3", at_least(1), broker;
+    /// Maximum number of threads that sync the logs of one log directory.
+    "num.io.threads": int = "8", at_least(1), broker, cluster_wide,
+        adapted("2 per CPU core, at least 8");
+    /// Number of threads that handle requests and replication.
+    "num.network.threads": int = "3", at_least(1), broker,
+        adapted("the CPU cores");
     /// Number of logs per data directory that are loaded, recovered or closed concurrently.
     "num.recovery.threads.per.data.dir": int = "2", at_least(1), broker;
     /// Number of threads that move replicas between log directories.
@@ -61,13 +62,15 @@ table! {
     "unclean.leader.election.interval.ms": long = "300000", at_least(1), controller, internal;
     /// Default replication factor for new topics. Unless it is set, a topic in a cluster of fewer than
     /// three brokers gets a replica on each, and gains replicas as brokers join.
-    "default.replication.factor": int = "3", both;
+    "default.replication.factor": int = "3", both,
+        adapted("the number of brokers, up to 3");
     /// Default number of partitions for new topics.
     "num.partitions": int = "1", at_least(1), both;
-    /// Minimum number of in-sync replicas, including the leader, required to accept a write with
-    /// acks=all. The highest value in any server's file applies. Unless it is set, a partition with fewer
-    /// than three replicas needs one.
-    "min.insync.replicas": int = "2", at_least(1), both, cluster_wide;
+    /// Minimum number of in-sync replicas, including the leader, required to accept a write with acks=all.
+    /// The highest value in any server's file applies. Unless it is set, a partition with fewer than three
+    /// replicas needs one.
+    "min.insync.replicas": int = "2", at_least(1), both, cluster_wide,
+        adapted("2 from three replicas, or else 1");
     /// Names of the providers that resolve variables in other values from files or the environment.
     "config.providers": list = "", both;
     /// Metrics reporter classes. Janus exposes Prometheus metrics instead.

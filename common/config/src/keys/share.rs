@@ -82,7 +82,8 @@ table! {
     "share.coordinator.state.topic.compression.codec": int = "0", broker, unused;
     /// Minimum number of in-sync replicas for the share state topic. Unless this key is set, it applies
     /// only if the topic starts with three replicas.
-    "share.coordinator.state.topic.min.isr": short = "2", at_least(1), broker;
+    "share.coordinator.state.topic.min.isr": short = "2", at_least(1), broker,
+        adapted("2 from three replicas, or else 1");
     /// Number of partitions in the share state topic.
     "share.coordinator.state.topic.num.partitions": int = "50", at_least(1), broker;
     /// Interval at which obsolete records are pruned from the share state topic.
@@ -90,7 +91,8 @@ table! {
         at_least(1), broker, internal;
     /// Replication factor of the share state topic. Unless this key is set, a lower
     /// `offsets.topic.replication.factor` applies, or else the topic gains replicas as brokers join.
-    "share.coordinator.state.topic.replication.factor": short = "3", at_least(1), broker;
+    "share.coordinator.state.topic.replication.factor": short = "3", at_least(1), broker,
+        adapted("the number of brokers, up to 3");
     /// Segment size of the share state topic.
     "share.coordinator.state.topic.segment.bytes": int = "104857600", at_least(1), broker;
     /// Number of share coordinator threads.

@@ -79,9 +79,10 @@ table! {
     /// Minimum age of a record before compaction can remove it.
     "min.compaction.lag.ms": long = "0",
         at_least(0), synonyms(&["log.cleaner.min.compaction.lag.ms"]);
-    /// Minimum number of in-sync replicas, including the leader, required to accept a write with
-    /// acks=all. Unless it is set, a partition with fewer than three replicas needs one.
-    "min.insync.replicas": int = "2", at_least(1), synonyms(&["min.insync.replicas"]);
+    /// Minimum number of in-sync replicas, including the leader, required to accept a write with acks=all.
+    /// Unless it is set, a partition with fewer than three replicas needs one.
+    "min.insync.replicas": int = "2", at_least(1), synonyms(&["min.insync.replicas"]),
+        adapted("2 from three replicas, or else 1");
     /// Whether to preallocate disk space for new segments.
     "preallocate": boolean = "false", synonyms(&["log.preallocate"]), unused;
     /// Size of the newer records after which a segment may be uploaded, even if it is younger than

@@ -24,13 +24,15 @@ table! {
     "transaction.state.log.load.buffer.size": int = "5242880", at_least(1), broker, unused;
     /// Minimum number of in-sync replicas for the transaction state topic. Unless this key is set, it
     /// applies only if the topic starts with three replicas.
-    "transaction.state.log.min.isr": int = "2", at_least(1), broker;
+    "transaction.state.log.min.isr": int = "2", at_least(1), broker,
+        adapted("2 from three replicas, or else 1");
     /// Number of partitions in the transaction state topic. Do not change it after the topic is
     /// created.
     "transaction.state.log.num.partitions": int = "50", at_least(1), broker;
     /// Replication factor of the transaction state topic. Unless this key is set, a lower
     /// `offsets.topic.replication.factor` applies, or else the topic gains replicas as brokers join.
-    "transaction.state.log.replication.factor": short = "3", at_least(1), broker;
+    "transaction.state.log.replication.factor": short = "3", at_least(1), broker,
+        adapted("the number of brokers, up to 3");
     /// Segment size of the transaction state topic.
     "transaction.state.log.segment.bytes": int = "104857600", at_least(1), broker;
     /// Enables two-phase commit with an external coordinator.

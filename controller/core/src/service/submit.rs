@@ -6,10 +6,12 @@ use tonic::Status;
 
 use grpc::auth::Peer;
 use grpc::{SubmitReply, SubmitRequest};
+use metadata::access_rules::{self, Declaration};
 use metadata::codec::{self, DecodeError};
-use metadata::control::{DeclareSettings, Server};
+use metadata::control::{DeclareSettings, RegisterBroker, Server};
 use metadata::features::{JANUS_VERSION, LATEST, Level};
 use metadata::{ClusterImage, Command, CommandResult, ControlError, Record};
+use security::AccessRules;
 
 use super::{ControllerService, RequestError, enqueue_and_wait};
 use crate::batch::{CommandRequest, RequestResult};
@@ -56,9 +58,11 @@ impl ControllerService {
             [Command::RegisterBroker(it)] => Some(it.clone()),
             _ => None,
         };
+        let rules = request.declared.as_ref().and_then(|it| it.access_rules.as_deref());
+        let rules: Option<AccessRules> = (rules.map(serde_json::from_str).transpose())
+            .map_err(|error| Status::invalid_argument(format!("access rules: {error}")))?;
         if let Some(registration) = &registration
-            && let Err(error) =
-                self.rejected_brokers.reject_known_duplicate(registration, Instant::now())
+            && let Err(error) = self.admit_broker(registration, rules.as_ref(), &published.image)
         {
             let outcomes = vec![codec::encode_outcome(&Err(error)).into()];
             return Ok(SubmitReply { outcomes, ..Default::default() });
@@ -67,7 +71,7 @@ impl ControllerService {
         let build = features::from_wire(request.build);
         let registering: Vec<_> = commands.iter().filter_map(Server::registered_by).collect();
         let submitted = commands.len();
-        if let Some(grpc::DeclaredSettings { min_insync_replicas }) = request.declared {
+        if let Some(grpc::DeclaredSettings { min_insync_replicas, .. }) = request.declared {
             commands.extend(registering.iter().map(|&(server, incarnation)| {
                 Command::DeclareSettings(DeclareSettings {
                     server,
@@ -76,6 +80,10 @@ impl ControllerService {
                 })
             }));
         }
+        commands.extend(registration.as_ref().zip(rules).map(|(broker, rules)| {
+            let (broker, incarnation) = (broker.id, broker.incarnation);
+            Command::DeclareAccessRules(Declaration { broker, incarnation, rules })
+        }));
         let requester = match request.client.is_empty() {
             true => request.principal,
             false => format!("{} ({})", request.principal, request.client),
@@ -139,6 +147,21 @@ impl ControllerService {
                 .into_iter()
                 .map(|it| encode_truncated_outcome(it, build.max_level))
                 .collect(),
+        })
+    }
+
+    /// Rejects a second process of a broker, and one that would enforce less than the cluster.
+    fn admit_broker(
+        &self,
+        broker: &RegisterBroker,
+        rules: Option<&AccessRules>,
+        image: &ClusterImage,
+    ) -> Result<(), ControlError> {
+        let now = Instant::now();
+        self.rejected_brokers.reject_known_duplicate(broker, now)?;
+        let checked = rules.map_or(Ok(()), |it| it.check_against(&access_rules::of_cluster(image)));
+        checked.map_err(ControlError::WeakerAccessRules).inspect_err(|error| {
+            self.rejected_brokers.record_registration_outcome(broker, Some(error), now);
         })
     }
 

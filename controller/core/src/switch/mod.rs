@@ -34,6 +34,10 @@ use crate::quorum::{CoordinationBackend, StoreError};
 pub use multiplexer::StoreMultiplexer;
 pub use progress::SwitchProgress;
 
+/// Returns whether this controller is active, and the cluster is not switching its store.
+pub type IsSettled = Box<dyn Fn() -> bool + Send + Sync>;
+pub type CredentialCleaner = futures::future::BoxFuture<'static, ()>;
+
 /// Opens metadata stores, and persists the hint: a controller's note of which store holds the
 /// metadata, and of any switch target.
 #[async_trait]
@@ -62,8 +66,11 @@ pub trait StoreProvider: Send + Sync + 'static {
         image: Arc<ClusterImage>,
     ) -> Result<(), StoreError>;
 
-    /// Deletes the SCRAM credentials from the old metadata store after a mode switch.
-    async fn remove_scram_credentials(&self, _left: &StoreLocation, _generation: u32) {}
+    /// Returns the task that deletes the SCRAM credentials from the stores that a finished or aborted
+    /// switch has left behind, if this provider needs one.
+    fn credential_cleaner(self: Arc<Self>, _is_settled: IsSettled) -> Option<CredentialCleaner> {
+        None
+    }
 
     /// Persists `hint`, which names the metadata stores to open at the next start. The file is
     /// synced before this returns.

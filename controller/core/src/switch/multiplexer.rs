@@ -28,8 +28,8 @@ use util::locks;
 use uuid::Uuid;
 
 use self::event_loop::EventLoop;
-use super::StoreProvider;
 use super::progress::SwitchProgress;
+use super::{CredentialCleaner, StoreProvider};
 use crate::peers::Peers;
 use crate::quorum::{CoordinationBackend, QuorumChange, QuorumState, StoreError};
 use crate::watch::MetadataPublisher;
@@ -149,6 +149,20 @@ impl StoreMultiplexer {
 
     pub(crate) fn store_provider(&self) -> Option<&Arc<dyn StoreProvider>> {
         self.0.stores.as_ref()
+    }
+
+    pub(crate) fn credential_cleaner(
+        &self,
+        publication: Arc<MetadataPublisher>,
+    ) -> Option<CredentialCleaner> {
+        let multiplexer = self.clone();
+        self.0.stores.clone()?.credential_cleaner(Box::new(move || {
+            let Some(current) = publication.current() else { return false };
+            let mode = current.image.mode.as_deref();
+            mode.is_none_or(|it| it.next.is_none())
+                && multiplexer.store_hint().is_store_serving(mode)
+                && multiplexer.holds_lease()
+        }))
     }
 
     pub(crate) fn store_hint(&self) -> StoreHint {

@@ -64,6 +64,7 @@ async fn run_controller(site: ProcessEnvironment, logs: RaftLogs, stop: StopSign
         addresses: BTreeMap::new(),
         groups: Groups::default(),
         observes_ensemble: false,
+        copied_credentials: Default::default(),
     };
     let hint = stores.load_store_hint().expect("what was remembered can be read");
     let (node, metadata) = (site.node, site.metadata.clone());

@@ -223,6 +223,7 @@ struct KeyExplanation {
     #[serde(rename = "type")]
     kind: String,
     default: Option<&'static str>,
+    adapted_default: Option<&'static str>,
     valid: String,
     update: &'static str,
     doc: &'static str,
@@ -243,7 +244,7 @@ impl Explain {
             return Ok(output.print_json_or_table(&all, || {
                 let mut table = Table::new(["key", "scope", "default", "description"]);
                 for it in &all {
-                    let default = it.default.unwrap_or("-").to_owned();
+                    let default = it.adapted_default.or(it.default).unwrap_or("-").to_owned();
                     table.add_row([it.key.into(), it.of.into(), default, it.doc.into()]);
                 }
                 table
@@ -288,6 +289,7 @@ fn explain(key: &'static Key) -> KeyExplanation {
         },
         kind: key.kind.to_string().to_lowercase(),
         default: key.default,
+        adapted_default: key.adapted_default,
         valid: key.check.to_string(),
         update: match (key.scope, key.update) {
             (Scope::Topic | Scope::Group | Scope::ClientMetrics, _) => "while it runs",
@@ -304,7 +306,7 @@ fn explain(key: &'static Key) -> KeyExplanation {
 
 fn format_explanation(it: &KeyExplanation) -> String {
     let mut text = format!("{} ({})\n  {}\n", it.key, it.of, it.doc);
-    let default = it.default.unwrap_or("none");
+    let default = it.adapted_default.or(it.default).unwrap_or("none");
     text += &format!("  type     {}\n  default  {default}\n", it.kind);
     if !it.valid.is_empty() {
         text += &format!("  valid    {}\n", it.valid);

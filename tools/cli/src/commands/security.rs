@@ -17,6 +17,13 @@ use crate::arguments::GlobalOptions;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Security {
     Init(Init),
+    /// Print the bearer token that the metrics listeners of a secured cluster require
+    ///
+    /// It follows from the cluster secret, and grants nothing else.
+    #[command(
+        after_help = "Example:\n  janus security metrics-token --secret-file my-cluster/secret"
+    )]
+    MetricsToken,
 }
 
 /// Create a CA, certificates, an administrator, and server settings that deny by default
@@ -48,7 +55,30 @@ pub(crate) struct Init {
 
 impl Security {
     pub(crate) fn run(self, common: &GlobalOptions) -> Result<()> {
-        let Self::Init(Init { out, hosts, install_dir, days, renew, new_ca }) = self;
+        match self {
+            Self::Init(init) => init.run(common),
+            Self::MetricsToken => {
+                let secret = match (common.secret()?, common.selected_local_cluster()?) {
+                    (Some(secret), _) => secret,
+                    (None, Some(cluster)) => cluster.secret()?,
+                    (None, None) => {
+                        return Err(
+                            UsageError::new("name the cluster secret with --secret-file").into()
+                        );
+                    }
+                };
+                let token = secret.metrics_token();
+                Ok(common
+                    .output()
+                    .print_json_or_message(&json!({ "token": token }), || token.clone())?)
+            }
+        }
+    }
+}
+
+impl Init {
+    fn run(self, common: &GlobalOptions) -> Result<()> {
+        let Self { out, hosts, install_dir, days, renew, new_ca } = self;
         let _lock = deployment::lock_directory(&out)?;
         if new_ca {
             NewCa::begin(&out, days)?;

@@ -40,7 +40,7 @@ pub(crate) enum Users {
     /// Change the password of a user
     #[command(after_help = "Example:\n  janus users set-password alice")]
     SetPassword(SetPasswordArgs),
-    /// Delete the credentials of a user; its ACLs and quotas remain
+    /// Delete the credentials of a user, and close its connections; its ACLs and quotas remain
     #[command(visible_alias = "remove", after_help = "Example:\n  janus users delete alice")]
     Delete {
         #[command(flatten)]
@@ -103,7 +103,7 @@ impl Users {
                 bail!("user {:?} already exists; use `janus users set-password`", user.name)
             }
             Self::Set(password) | Self::SetPassword(password) => {
-                let mechanisms = password.user.mechanisms_to_change(&existing)?;
+                let mechanisms = password.user.mechanisms_to_change(&existing, common)?;
                 password.set_password(&mut client, &mechanisms).await?;
                 if password.user.is_cli_login(common, &mechanisms) {
                     common.output().note("this command logs in as that user; put the new password into its client properties");
@@ -111,7 +111,7 @@ impl Users {
                 (password.user, mechanisms, "changed the password of")
             }
             Self::Delete { user, yes } => {
-                let mechanisms = user.mechanisms_to_change(&existing)?;
+                let mechanisms = user.mechanisms_to_change(&existing, common)?;
                 if !yes && user.is_cli_login(common, &mechanisms) {
                     return Err(UsageError::new(format!(
                         "this command logs in as {:?}, so deleting that user locks you out; pass \
@@ -161,9 +161,16 @@ impl UserArgs {
         mechanisms.iter().any(|it| common.credentials().logs_in_as(&self.name, it.name()))
     }
 
-    fn mechanisms_to_change(&self, existing: &[CredentialInfo]) -> Result<Vec<ScramMechanism>> {
+    /// The mechanism of this command's own login comes last, because its change can end the session.
+    fn mechanisms_to_change(
+        &self,
+        existing: &[CredentialInfo],
+        common: &GlobalOptions,
+    ) -> Result<Vec<ScramMechanism>> {
         let own = existing.iter().filter(|it| it.user == self.name);
-        let own: Vec<_> = own.filter_map(|it| ScramMechanism::from_name(it.mechanism)).collect();
+        let mut own: Vec<_> =
+            own.filter_map(|it| ScramMechanism::from_name(it.mechanism)).collect();
+        own.sort_by_key(|it| self.is_cli_login(common, &[*it]));
         ensure!(
             !own.is_empty(),
             "user {:?} does not exist; run `janus users list` to list users",

@@ -82,6 +82,8 @@ pub(super) struct EventCollector {
 #[derive(Clone)]
 struct FlightRecorderPoller {
     topic: String,
+    /// The value of the `Authorization` header.
+    login: String,
     clock: RunClock,
     is_ending: Arc<AtomicBool>,
 }
@@ -89,9 +91,15 @@ struct FlightRecorderPoller {
 impl EventCollector {
     pub(super) fn begin(system: &Arc<dyn SystemUnderTest>, topic: &str, clock: RunClock) -> Self {
         let (is_ending, mut task) = (Arc::<AtomicBool>::default(), JoinSet::new());
+        let login = format!("Bearer {}", system.flight_recorder_token().unwrap_or_default());
         task.spawn(
-            FlightRecorderPoller { topic: topic.into(), clock, is_ending: is_ending.clone() }
-                .poll_all_servers(system.clone()),
+            FlightRecorderPoller {
+                topic: topic.into(),
+                login,
+                clock,
+                is_ending: is_ending.clone(),
+            }
+            .poll_all_servers(system.clone()),
         );
         Self { is_ending, task }
     }
@@ -186,7 +194,7 @@ impl FlightRecorderPoller {
             "http://{address}/recorder?process={process}&after={after}&topic={}",
             self.topic
         );
-        let request = HTTP.get(url);
+        let request = HTTP.get(url).header("Authorization", &self.login);
         let read = move || {
             request.call()?.body_mut().with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()
         };

@@ -355,6 +355,10 @@ impl SystemUnderTest for JanusCluster {
         servers.iter().filter_map(|it| Some((it.id, it.metrics_endpoint()?))).collect()
     }
 
+    fn flight_recorder_token(&self) -> Option<String> {
+        Some(self.cluster.secret().ok()?.metrics_token())
+    }
+
     fn settings(&self) -> Vec<(String, String)> {
         // That directory is another in each run.
         self.options

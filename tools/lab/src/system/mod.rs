@@ -185,6 +185,11 @@ pub trait SystemUnderTest: Send + Sync {
         Vec::new()
     }
 
+    /// The bearer token for those addresses.
+    fn flight_recorder_token(&self) -> Option<String> {
+        None
+    }
+
     /// The settings to list in the report.
     fn settings(&self) -> Vec<(String, String)>;
 }

@@ -355,11 +355,7 @@ impl<'a> EventLoop<'a> {
                 log_store_change(&goal);
                 let target = self.target.take().expect("only an open target is promoted");
                 let old = std::mem::replace(&mut self.home, target).opened;
-                let (stores, generation) = (stores.clone(), goal.generation);
-                tokio::spawn(async move {
-                    old.close().await;
-                    stores.remove_scram_credentials(&old.store, generation).await;
-                });
+                tokio::spawn(async move { old.close().await });
                 (hint, self.is_goal_outdated) = (goal, true);
             }
             StepResult::Persisted(goal) => (self.persisted, hint) = (Some(goal.clone()), goal),

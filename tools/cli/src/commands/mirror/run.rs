@@ -1,6 +1,7 @@
 //! `janus mirror run`: the copier's process.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use admin_client::{Bootstrap, WaitPolicy};
@@ -8,7 +9,7 @@ use anyhow::{Context, Result};
 use clap::Args;
 use indicatif::ProgressBar;
 use mirror::{Copier, CopierOptions, Pattern, Selection};
-use telemetry::{LogFormat, LoggingConfig, MetricsListener, ProcessMetrics};
+use telemetry::{LogFormat, LoggingConfig, MetricsListener, MetricsLogin, ProcessMetrics};
 use tokio::net::TcpListener;
 
 use super::Source;
@@ -58,6 +59,10 @@ pub(crate) struct Run {
     /// Serve /metrics and /healthz over HTTP at this address
     #[arg(long, value_name = "IP:PORT")]
     metrics: Option<SocketAddr>,
+    /// File with the bearer token that /metrics requires; needed if either cluster is secured
+    /// [default: that of --secret-file]
+    #[arg(long, value_name = "FILE", requires = "metrics")]
+    metrics_token_file: Option<PathBuf>,
 }
 
 impl Run {
@@ -65,6 +70,8 @@ impl Run {
         let output = common.output();
         let (source, target) = (self.source.read(&output)?, common.bootstrap()?);
         let policy = common.wait_policy(&ProgressBar::hidden());
+        let is_secured = source.credentials.is_secure() || target.credentials.is_secure();
+        let login = self.metrics_login(common, is_secured)?;
         let format = if output.format == Format::Json { LogFormat::Json } else { LogFormat::Text };
         telemetry::init_logging(&LoggingConfig {
             format,
@@ -79,7 +86,7 @@ impl Run {
             runtime.block_on(async {
                 let mut signals = ShutdownSignals::new()?;
                 tokio::select! {
-                    copied = self.copy(&source, &target, &policy) => copied,
+                    copied = self.copy(&source, &target, &policy, login) => copied,
                     () = signals.next() => Ok(()),
                 }
             })
@@ -87,7 +94,32 @@ impl Run {
         copying.await?
     }
 
-    async fn copy(self, source: &Bootstrap, target: &Bootstrap, policy: &WaitPolicy) -> Result<()> {
+    fn metrics_login(&self, common: &GlobalOptions, is_secured: bool) -> Result<MetricsLogin> {
+        let is_required =
+            self.metrics.is_some() && (is_secured || self.metrics_token_file.is_some());
+        let mut tokens = match &self.metrics_token_file {
+            Some(path) => vec![util::text::read(path)?.trim().to_owned()],
+            None if is_required => {
+                common.secret()?.map(|it| it.metrics_tokens()).unwrap_or_default()
+            }
+            None => Vec::new(),
+        };
+        tokens.retain(|it| !it.is_empty());
+        if is_required && tokens.is_empty() {
+            common
+                .output()
+                .warn("/metrics rejects every request until you pass --metrics-token-file");
+        }
+        Ok(MetricsLogin { is_required, tokens: Arc::new(move || tokens.clone()) })
+    }
+
+    async fn copy(
+        self,
+        source: &Bootstrap,
+        target: &Bootstrap,
+        policy: &WaitPolicy,
+        login: MetricsLogin,
+    ) -> Result<()> {
         let mut listener = None;
         if let Some(address) = self.metrics {
             listener = Some(
@@ -110,7 +142,7 @@ impl Run {
             let process = ProcessMetrics::default();
             let extra_metrics = Arc::new(move |page: &mut _| process.write(page));
             tokio::spawn(telemetry::serve(
-                MetricsListener { listener, tls: None, extra_metrics },
+                MetricsListener { login, listener, tls: None, extra_metrics },
                 copier.clone(),
             ));
         }
