@@ -1,6 +1,9 @@
 # Prometheus configuration for a local cluster started by `janus up` with the default ports:
 #   prometheus --config.file=deploy/prometheus/prometheus.yml
-# For other deployments, set janus.metrics.listener on every server and list the addresses here.
+# After `janus up --secure`, write the output of `janus security metrics-token` to a file, and add to each job:
+#   authorization: { credentials_file: FILE }
+# `janus deploy` writes the jobs of a deployment. For other clusters, set janus.metrics.listener on every server
+# and list the addresses here.
 # Use the `cluster` label to distinguish multiple clusters.
 global:
   scrape_interval: 10s

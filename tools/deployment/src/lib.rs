@@ -5,6 +5,8 @@
 //! DIR/deployment.json     the hosts, their roles, the mode and the cluster id    (description, hosts)
 //! DIR/cluster.properties  the operator's settings for all servers
 //! DIR/secret, ca.pem, ... credentials that the operator keeps                    (secure)
+//! DIR/.gitignore          keeps those out of git                                 (private_files)
+//! DIR/prometheus.yml      scrapes the servers, with metrics.token                (prometheus)
 //! DIR/new-ca.json         an authority that is replacing the current one         (new_ca)
 //! DIR/package.*           the release that the hosts should run                  (package)
 //! DIR/hosts/HOST/         the files to copy to that host                         (files, plan, check)
@@ -29,6 +31,8 @@ pub mod keys;
 mod new_ca;
 mod package;
 mod plan;
+mod private_files;
+mod prometheus;
 pub mod secure;
 #[cfg(test)]
 mod tests;
@@ -67,8 +71,6 @@ const SHARED_HEADER: &str = "\
 const INITIAL_SETTINGS: &str = "
 # Gives a new broker its share of the replicas, and relieves disks that are filling.
 janus.balancing.enable=true
-# An OAuth listener must name its issuer.
-sasl.oauthbearer.allow.unverified.issuer=false
 ";
 
 /// Keeps other commands from changing a deployment's directory while the result lives. `None` if the
@@ -105,7 +107,9 @@ impl Deployment {
 
     /// Applies `changes` to the `deployment.json` in `directory`, and updates all hosts' files.
     pub fn update(directory: &Path, changes: UpdateOptions) -> Result<Self> {
-        let known = Self::read(directory)?.ensure_credentials_and_load_logins(directory)?;
+        let known = Self::read(directory)?;
+        known.check_has_secrets(directory)?;
+        let known = known.ensure_credentials_and_load_logins(directory)?;
         known.with_changes(changes)?.write_all_files(directory, &known)
     }
 
@@ -122,7 +126,9 @@ impl Deployment {
             write_private(&directory.join(SHARED_FILE), SHARED_HEADER)?;
         }
         self.write_manifest(directory)?;
-        let warnings = [plan.warnings, self.redundancy_warnings()].concat();
+        self.write_prometheus_files(directory)?;
+        let mut warnings = [plan.warnings, self.redundancy_warnings()].concat();
+        warnings.extend(self.write_ignore_file(directory)?);
         let mut new_brokers = self.broker_hosts.clone();
         new_brokers.retain(|it| !previous.broker_hosts.contains(it));
         Ok(Self { warnings, changed_hosts, new_brokers, ..self.clone() })

@@ -14,10 +14,14 @@ use tls::issue::CertificateAuthority;
 use util::{UsageError, atomic_file};
 use uuid::Uuid;
 
+use crate::private_files::IGNORE_FILE;
+
 pub const CLIENT_PROPERTIES: &str = "client.properties";
 pub const LIBRDKAFKA_PROPERTIES: &str = "librdkafka.properties";
 /// The subdirectory of a local cluster where `janus up --secure` keeps certificates and passwords.
 pub const DIRECTORY: &str = "security";
+/// The file with the bearer token of the metrics listeners.
+pub const METRICS_TOKEN: &str = "metrics.token";
 pub const MECHANISM: ScramMechanism = ScramMechanism::Sha512;
 pub const ZOOKEEPER_JAAS: &str = "zookeeper-jaas.conf";
 
@@ -26,6 +30,7 @@ pub const DEDICATED_ENSEMBLE: &str = "janus.zookeeper.dedicated.connect";
 /// The certificate and the key of an authority that signs while `ca.pem` still begins with the old one.
 pub(crate) const NEXT_CA: [&str; 2] = ["ca-next.pem", "ca-next-key.pem"];
 
+const IGNORE_ALL: &str = "# This directory has secrets.\n*\n";
 const LOCALHOST: &str = "localhost";
 const LOCAL_DAYS: u32 = 3650;
 const SCRAM_ITERATIONS: u32 = 4096;
@@ -69,6 +74,7 @@ impl SecurityFiles {
     pub fn create_or_update(directory: &Path, wanted: &CertificateOptions<'_>) -> Result<Self> {
         wanted.hosts.iter().try_for_each(|host| check_host(host))?;
         let files = Self(std::path::absolute(directory).context("invalid output directory")?);
+        create_private_directory(&files.0)?;
         let authority = files.load_or_create_ca()?;
         let trusted = authority.certificate.clone();
         let authority = match NEXT_CA.map(|it| files.path(it)) {
@@ -301,6 +307,24 @@ pub(crate) fn check_host(host: &str) -> Result<(), UsageError> {
     Err(UsageError::new(format!(
         "invalid host {host:?}; use a host name or IP address without a port"
     )))
+}
+
+/// Creates a directory that neither other users nor git see into. An existing one stays as it is, because
+/// it may have other uses.
+pub fn create_private_directory(directory: &Path) -> Result<()> {
+    match directory.exists() {
+        true => Ok(()),
+        false => write_private(&directory.join(IGNORE_FILE), IGNORE_ALL),
+    }
+}
+
+/// Removes a directory of [`create_private_directory`], or another one, if nothing else is left in it.
+pub fn remove_directory_if_unused(directory: &Path) {
+    let (ignore, entries) = (directory.join(IGNORE_FILE), fs::read_dir(directory));
+    if entries.is_ok_and(|it| it.count() == 1) && read(&ignore).is_ok_and(|it| it == IGNORE_ALL) {
+        fs::remove_file(ignore).ok();
+    }
+    fs::remove_dir(directory).ok();
 }
 
 pub fn random_secret() -> String {

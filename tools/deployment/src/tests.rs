@@ -71,6 +71,43 @@ fn invalid_hosts_write_nothing() {
     assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
 }
 
+#[test]
+fn git_gets_no_secret_and_a_checkout_generates_none() {
+    let (files, checkout) =
+        (DeploymentDirectory::new("a,b,c", Mode::ZooKeeper), tempfile::tempdir());
+    let checkout = checkout.unwrap();
+    files.write(".gitignore", &(files.read(".gitignore") + "!/notes.txt\n"));
+    files.append("b/broker", "ssl.key.password=hunter2");
+    for name in ["notes.txt", "hosts/a/partner.p12", "users.properties"] {
+        files.write(name, if name == "notes.txt" { "" } else { "hunter2" });
+    }
+    files.update(UpdateOptions::default()).unwrap();
+    let git = |words: &[&str]| {
+        let git = std::process::Command::new("git").current_dir(&files.0).args(words).output();
+        String::from_utf8(git.unwrap().stdout).unwrap()
+    };
+    git(&["init"]);
+    git(&["add", "--all"]);
+    git(&["checkout-index", "--all", &format!("--prefix={}/", checkout.path().display())]);
+    let added = git(&["ls-files"]);
+    for name in ["cluster.properties", "notes.txt", "ca.pem", "hosts/a/broker.properties"] {
+        assert!(added.lines().any(|it| it == name), "{name}: {added}");
+    }
+    let all: String = added.lines().map(|it| files.read(it)).collect();
+    let secrets = ["secret", "admin.password", "zookeeper.password", "metrics.token"];
+    for secret in secrets
+        .map(|it| files.read(it))
+        .iter()
+        .map(|it| it.trim())
+        .chain(["PRIVATE KEY", "hunter2"])
+    {
+        assert!(!all.contains(secret), "{secret}");
+    }
+    let error = Deployment::update(checkout.path(), UpdateOptions::default()).unwrap_err();
+    assert!(error.to_string().contains("lacks secret, ca-key.pem"), "{error}");
+    assert!(!checkout.path().join("secret").exists());
+}
+
 struct DeploymentDirectory(tempfile::TempDir);
 
 impl DeploymentDirectory {

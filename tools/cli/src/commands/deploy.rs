@@ -38,9 +38,7 @@ pub(crate) enum Deploy {
 /// By default, every host gets a broker. Three hosts, in different racks if possible, also get a controller and, in
 /// ZooKeeper mode, a ZooKeeper server.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Example:\n  janus deploy init --hosts node1,node2,node3 --secure --out my-cluster"
-)]
+#[command(after_help = "Example:\n  janus deploy init --hosts node1,node2,node3 --out my-cluster")]
 pub(crate) struct Init {
     /// Host names or IP addresses that clients and the other hosts can reach
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', required = true)]
@@ -57,9 +55,12 @@ pub(crate) struct Init {
     /// Coordination mode [default: raft]
     #[arg(long, value_enum)]
     mode: Option<Mode>,
-    /// Enable TLS, SCRAM and ACLs, and create the certificates
+    /// Enable TLS, SCRAM and ACLs, and create the certificates; this is the default
     #[arg(long)]
     secure: bool,
+    /// Do without them, so that anyone who reaches a broker can read and delete everything
+    #[arg(long, conflicts_with = "secure")]
+    insecure: bool,
     #[command(flatten)]
     backup: ScheduledBackups,
     /// The Debian package or tarball of Janus that the hosts are to run [default: what they have]
@@ -196,7 +197,18 @@ impl Deploy {
 
 impl Init {
     fn run(self, common: &GlobalOptions) -> Result<Deployment> {
-        let Self { hosts, racks, brokers, controllers, mode, secure, backup, package, out } = self;
+        let Self {
+            hosts,
+            racks,
+            brokers,
+            controllers,
+            mode,
+            secure,
+            insecure,
+            backup,
+            package,
+            out,
+        } = self;
         let (_lock, package) =
             (deployment::lock_directory(&out)?, package.as_deref().map(Package::read).transpose()?);
         let wanted = InitOptions {
@@ -205,7 +217,7 @@ impl Init {
             broker_hosts: brokers.map(trimmed),
             controller_hosts: controllers.map(trimmed),
             mode,
-            secure,
+            secure: secure || !insecure,
             backup: backup.into(),
         };
         let deployment = Deployment::create(&out, wanted)?;
