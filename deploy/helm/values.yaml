@@ -136,8 +136,9 @@ racks:
   enabled: false
 
 security:
-  # TLS, SCRAM and ACLs, with the super user admin. Fixed after the installation.
-  enabled: false
+  # TLS, SCRAM and ACLs, with the super user admin. Fixed after the installation. Without a value, a new cluster
+  # has them, and an installed one stays as it is. Required if you only render the chart.
+  enabled: null
   # A Secret with tls-combined.pem and ca.crt, as cert-manager writes it. By default the chart runs a CA.
   tlsSecret: ""
   # A cert-manager issuer that writes and renews tlsSecret: { name: NAME, kind: ClusterIssuer }
@@ -160,7 +161,8 @@ external:
   sourceRanges: []
 
 podMonitor:
-  # Needs the Prometheus Operator.
+  # Needs the Prometheus Operator. If you only render the chart, a secured cluster also needs the key metrics-token in
+  # existingSecret, with the output of `janus security metrics-token`.
   enabled: false
   # The labels by which your Prometheus selects PodMonitors.
   labels: {}

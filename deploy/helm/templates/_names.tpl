@@ -74,16 +74,40 @@ broker controller{{ if include "janus.hasEnsemble" . }} zookeeper{{ end }}
 {{- end -}}
 
 {{/*
-"true" if the ConfigMap has a mark that only `helm install` on empty volumes gives it. Takes (list $ MARK). A tool that
-only renders the chart cannot tell its upgrades from an installation. It needs existingSecret, and finds no list.
+Not empty for `helm install` on empty volumes. A tool that only renders the chart cannot tell its upgrades from an
+installation. It needs existingSecret, and finds no list.
 */}}
+{{- define "janus.isNew" -}}
+{{- if not (or .Release.IsUpgrade (include "janus.hasVolumes" .)) -}}
+{{- if or (not .Values.existingSecret) (lookup "v1" "ConfigMap" .Release.Namespace "") }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* "true" if the ConfigMap has a mark that only a new installation gives it. Takes (list $ MARK). */}}
 {{- define "janus.hasMark" -}}
 {{- $ := index . 0 -}}
-{{- if or $.Release.IsUpgrade (include "janus.hasVolumes" $) -}}
-{{- get (include "janus.installed" $ | fromYaml) (index . 1) -}}
-{{- else if not $.Values.existingSecret -}}
-true
-{{- else if lookup "v1" "ConfigMap" $.Release.Namespace "" -}}
-true
+{{- include "janus.isNew" $ | default (get (include "janus.installed" $ | fromYaml) (index . 1)) -}}
 {{- end -}}
+
+{{/* Not empty with TLS, SCRAM and ACLs. Without a choice, a new cluster has them, and another stays as it is. */}}
+{{- define "janus.isSecured" -}}
+{{- $choice := .Values.security.enabled -}}
+{{- if not (kindIs "bool" $choice) -}}
+  {{- $choice = include "janus.hasMark" (list . "security.enabled") -}}
+{{- end -}}
+{{- if eq (toString $choice) "true" -}}
+true
+{{- else if ne (toString $choice) "false" -}}
+  {{- fail "set security.enabled: true for a new cluster, or the value with which this one was installed; the chart cannot tell which it is" -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The data of the Secret with the cluster id, if it exists and the chart can read it. */}}
+{{- define "janus.secretData" -}}
+{{ (lookup "v1" "Secret" .Release.Namespace (include "janus.secret" .)).data | default dict | toYaml }}
+{{- end -}}
+
+{{/* Not empty if the chart knows the cluster secret, and so writes the token for Prometheus into a Secret. */}}
+{{- define "janus.hasMetricsSecret" -}}
+{{- if or (not .Values.existingSecret) (hasKey (include "janus.secretData" . | fromYaml) "cluster-secret") }}true{{ end -}}
 {{- end -}}

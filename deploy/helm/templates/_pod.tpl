@@ -20,7 +20,7 @@ volumes:
   - { name: tmp, emptyDir: {} }
   - { name: chart, configMap: { name: {{ quote .Release.Name }} } }
   - { name: secrets, secret: { secretName: {{ include "janus.secret" . | quote }}, defaultMode: 288 } }
-  {{- if .Values.security.enabled }}
+  {{- if include "janus.isSecured" . }}
   - name: tls
     secret:
       secretName: {{ include "janus.tlsSecret" . | quote }}
@@ -52,7 +52,7 @@ env:
   # For the janus tool. They name no more than three brokers, so that scaling restarts no pod.
   - { name: JANUS_BOOTSTRAP, value: {{ slice (include "janus.endpoints" (list $ "broker" 9092) | splitList ",") 0 (min 3 $.Values.brokers.replicas) | join "," | quote }} }
   - { name: JANUS_SECRET_FILE, value: /etc/janus/secrets/cluster-secret }
-  {{- if $.Values.security.enabled }}
+  {{- if include "janus.isSecured" $ }}
   - { name: JANUS_COMMAND_CONFIG, value: /tmp/client.properties }
   {{- end }}
   {{- if eq (index . 1) "hook" }}
@@ -77,7 +77,7 @@ env:
 volumeMounts:
   - { name: chart, mountPath: /etc/janus/chart }
   - { name: secrets, mountPath: /etc/janus/secrets }
-  {{- if $.Values.security.enabled }}
+  {{- if include "janus.isSecured" $ }}
   - { name: tls, mountPath: /etc/janus/tls }
   {{- end }}
 {{- end -}}
@@ -89,7 +89,7 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 command: [sh, /etc/janus/chart/zookeeper.sh]
 env:
   - { name: ID, valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } } }
-  {{- if .Values.security.enabled }}
+  {{- if include "janus.isSecured" . }}
   - { name: PASSWORD, valueFrom: { secretKeyRef: { name: {{ include "janus.secret" . | quote }}, key: zookeeper-password } } }
   {{- end }}
 startupProbe:

@@ -2,7 +2,7 @@
 {{- define "janus.properties" -}}
 {{- $ := index . 0 -}}
 {{- $role := index . 1 -}}
-{{- $secure := $.Values.security.enabled -}}
+{{- $secure := include "janus.isSecured" $ | empty | not -}}
 {{- $protocol := ternary "SASL_SSL" "PLAINTEXT" $secure -}}
 {{- $controllers := include "janus.endpoints" (list $ "controller" 9093) -}}
 
@@ -36,7 +36,7 @@
 
 {{- $hasInitialSettings := include "janus.hasMark" (list $ "new.settings") -}}
 {{- if $hasInitialSettings -}}
-  {{- $defaults = merge $defaults (dict "janus.balancing.enable" "true" "sasl.oauthbearer.allow.unverified.issuer" "false") -}}
+  {{- $defaults = merge $defaults (dict "janus.balancing.enable" "true") -}}
 {{- end -}}
 
 {{- /* The cluster may run 0.5.0 or return to it, and the defaults of that release lose records. */ -}}
@@ -110,7 +110,7 @@ quorumListenOnAllIPs=true
 {{- range $id := include "janus.ids" (list . "zookeeper") | splitList " " }}
 server.{{ $id }}={{ $.Release.Name }}-zookeeper-{{ $id }}:2888:3888
 {{- end }}
-{{- if .Values.security.enabled }}
+{{- if include "janus.isSecured" . }}
 authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider
 {{- /* A rolling restart cannot add these: the first new server could not join the others. */}}
 {{- $installed := include "janus.installed" . | fromYaml }}

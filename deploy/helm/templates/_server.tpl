@@ -18,7 +18,7 @@ startupProbe:
 {{- $role := index . 1 -}}
 {{- $values := include "janus.values" . | fromYaml -}}
 {{- $selector := include "janus.selector" . | fromYaml -}}
-{{- $scheme := ternary "HTTPS" "HTTP" $.Values.security.enabled -}}
+{{- $scheme := include "janus.isSecured" $ | empty | ternary "HTTP" "HTTPS" -}}
 metadata:
   labels: {{ toJson $selector }}
   annotations:

@@ -1,5 +1,5 @@
 {{- $installed := include "janus.installed" . | fromYaml }}
-{{- $fixed := dict "security.enabled" .Values.security.enabled "controllers.replicas" .Values.controllers.replicas }}
+{{- $fixed := dict "security.enabled" (include "janus.isSecured" . | empty | not) "controllers.replicas" .Values.controllers.replicas }}
 {{- if include "janus.hasEnsemble" . }}
   {{- $_ := set $fixed "zookeeper.replicas" .Values.zookeeper.replicas }}
 {{- end }}

@@ -1,4 +1,7 @@
 {{- if (.Values.podMonitor).enabled }}
+{{- $hasOwn := include "janus.hasMetricsSecret" . }}
+{{- $token := dict "name" (empty $hasOwn | ternary .Values.existingSecret (print .Release.Name "-metrics")) "key" "metrics-token" }}
+{{- $login := or $hasOwn (include "janus.isSecured" .) | empty | ternary dict (dict "credentials" $token) }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -9,6 +12,9 @@ spec:
     matchLabels: { app.kubernetes.io/name: janus, app.kubernetes.io/instance: {{ quote .Release.Name }} }
   podMetricsEndpoints:
     - port: metrics
+      {{- with $login }}
+      authorization: {{ toJson . }}
+      {{- end }}
       relabelings:
         # The job names that the alerting rules expect.
         - { targetLabel: job, sourceLabels: [__meta_kubernetes_pod_container_name], replacement: janus-$1 }
@@ -22,7 +28,7 @@ spec:
           targetLabel: __name__
           replacement: scraped:$1
       {{- end }}
-      {{- if .Values.security.enabled }}
+      {{- if include "janus.isSecured" . }}
       scheme: https
       tlsConfig:
         serverName: {{ quote .Release.Name }}
@@ -30,6 +36,9 @@ spec:
       {{- end }}
     {{- if .Values.mirrors }}
     - port: mirror-metrics
+      {{- with $login }}
+      authorization: {{ toJson . }}
+      {{- end }}
       relabelings:
         - { targetLabel: job, replacement: janus-mirror }
         - { targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }

@@ -1,10 +1,11 @@
 {{- /* Both survive an uninstallation, as the volumes do: those belong to this cluster ID. */}}
+{{- $installed := include "janus.secretData" . | fromYaml }}
+{{- $secret := get $installed "cluster-secret" | b64dec | default (randAlphaNum 48) }}
 {{- if not .Values.existingSecret }}
-{{- $installed := (lookup "v1" "Secret" .Release.Namespace .Release.Name).data | default dict }}
 {{- if and (not (hasKey $installed "cluster-id")) (include "janus.hasVolumes" .) }}
   {{- fail (printf "the Secret %s with the cluster id is missing, but the cluster's volumes exist; restore it from a backup or with `helm rollback`, or delete the PersistentVolumeClaims to discard the cluster" .Release.Name) }}
 {{- end }}
-{{- $generated := dict "cluster-id" (print (randAlphaNum 21) "A") "cluster-secret" (randAlphaNum 48) "admin-password" (randAlphaNum 32) "zookeeper-password" (randAlphaNum 32) }}
+{{- $generated := dict "cluster-id" (print (randAlphaNum 21) "A") "cluster-secret" $secret "admin-password" (randAlphaNum 32) "zookeeper-password" (randAlphaNum 32) }}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -19,10 +20,21 @@ data:
   {{- end }}{{ end }}
 {{- end }}
 
-{{- if and .Values.security.issuerRef (not (and .Values.security.enabled .Values.security.tlsSecret)) }}
+{{- if and (.Values.podMonitor).enabled (include "janus.hasMetricsSecret" .) }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ print .Release.Name "-metrics" | quote }}
+data:
+  {{- /* As `janus security metrics-token` computes it. */}}
+  metrics-token: {{ print "janus-metrics:" (trim $secret) | sha256sum | b64enc }}
+{{- end }}
+
+{{- if and .Values.security.issuerRef (not (and (include "janus.isSecured" .) .Values.security.tlsSecret)) }}
   {{- fail "security.issuerRef needs security.enabled, and in security.tlsSecret a name for the Secret that cert-manager writes" }}
 {{- end }}
-{{- if .Values.security.enabled }}
+{{- if include "janus.isSecured" . }}
 {{- $domain := include "janus.domain" . }}
 {{- $names := list .Release.Name (print .Release.Name "." .Release.Namespace) (print .Release.Name "." .Release.Namespace ".svc") (print .Release.Name "." $domain) }}
 {{- $addresses := list }}

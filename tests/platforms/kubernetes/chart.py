@@ -60,7 +60,7 @@ class Release:
             "image.tag": "test",
             "image.pullPolicy": "Never",
             "zookeeper.image": "localhost/janus:test",
-            "security.enabled": json.dumps(mode == "zookeeper"),
+            "security.enabled": "null" if mode == "zookeeper" else "false",
             "racks.enabled": json.dumps(mode == "raft"),
             "external.enabled": "true",
             "external.host": NODE,
@@ -130,7 +130,7 @@ class Release:
     def mirror(self):
         """The cluster is its own source, which a prefix allows."""
         properties = "bootstrap.servers=janus:9092\n"
-        if self.values["security.enabled"] == "true":
+        if self.values["security.enabled"] != "false":
             properties += retry(*self.kubectl("exec janus-broker-2 -- cat /tmp/client.properties"))
         run(*self.kubectl("create secret generic source --from-file=source.properties=/dev/stdin"), stdin=properties)
         self.janus("topics create original --partitions 1")

@@ -1,9 +1,12 @@
 """Checks the manifests for the values that the one-node cluster cannot exercise."""
 
+import base64
 import json
+import re
+import tempfile
 from pathlib import Path
 
-from harness.programs import attempt, run
+from harness.programs import attempt, binary, run
 
 
 def template(chart, values, *flags):
@@ -32,7 +35,7 @@ def pod_templates(chart):
     priorities = {name: it["priorityClassName"] for name, it in pods.items()}
     assert priorities == {"janus-broker": "own", "janus-controller": "all", "janus-pre-rollback": "all"}, priorities
     for pod in pods.values():
-        assert [it["name"] for it in pod["volumes"]] == ["tmp", "chart", "secrets", "extra"], pod
+        assert [it["name"] for it in pod["volumes"]] == ["tmp", "chart", "secrets", "tls", "extra"], pod
         assert not {"runAsUser", "runAsGroup", "fsGroup"} & set(pod["securityContext"]), pod
         assert all(it["image"].endswith(f"@{digest}") for it in pod["containers"]), pod
     broker = pods["janus-broker"]["containers"][0]
@@ -135,8 +138,27 @@ def initial_settings(chart):
     assert not [it for it in settings({}) if any(part in it for part in parts)], "the chart repeats a default"
     for_rollback = {"default.replication.factor=3", "min.insync.replicas=2", "offsets.topic.replication.factor=3"}
     # A tool that only renders the chart does so for its upgrades too.
-    for upgraded in (settings({}, "--is-upgrade"), settings({"existingSecret": "own"})):
+    declined = {"security": {"enabled": False}}
+    for upgraded in (settings(declined, "--is-upgrade"), settings(declined | {"existingSecret": "own"})):
         assert not wanted & upgraded and for_rollback <= upgraded, upgraded
+
+
+def security(chart):
+    exposed = {"external": {"enabled": True, "type": "LoadBalancer", "host": "b{id}.example.com"}}
+    assert "EXTERNAL:SASL_SSL" in template(chart, exposed).stdout
+    assert "EXTERNAL:PLAINTEXT" in template(chart, exposed | {"security": {"enabled": False}}).stdout
+    for undecided in (template(chart, {}, "--is-upgrade"), template(chart, {"existingSecret": "own"})):
+        assert undecided.returncode != 0 and "set security.enabled" in undecided.stderr, undecided.stderr
+
+    monitored = {"podMonitor": {"enabled": True}, "security": {"enabled": True}}
+    for values, name in ((monitored, "janus-metrics"), (monitored | {"existingSecret": "own"}, "own")):
+        [endpoint] = render(chart, values)["PodMonitor", "janus"]["podMetricsEndpoints"]
+        assert endpoint["authorization"] == {"credentials": {"name": name, "key": "metrics-token"}}, endpoint
+    data = dict(re.findall(r"^  (cluster-secret|metrics-token): (\S+)$", template(chart, monitored).stdout, re.M))
+    with tempfile.NamedTemporaryFile() as secret:
+        Path(secret.name).write_bytes(base64.b64decode(data["cluster-secret"]))
+        token = run(binary("janus"), "security", "metrics-token", "--secret-file", secret.name)
+    assert token.strip() == base64.b64decode(data["metrics-token"]).decode()
 
 
 def invalid_values(chart):
@@ -164,4 +186,5 @@ def test(chart):
     mirrors(chart)
     backups(chart)
     initial_settings(chart)
+    security(chart)
     invalid_values(chart)
