@@ -64,6 +64,8 @@ pub enum ServerAuthentication {
     /// Servers do not authenticate each other, so any client that can connect can impersonate a
     /// broker or controller.
     Anybody,
+    /// The cluster is secured, but has no secret. The container must not start.
+    MissingSecret,
 }
 
 /// `NAME://host:port`, an element of `listeners`.
@@ -85,12 +87,7 @@ pub fn plan(settings: &Settings, facts: &ContainerInfo) -> StartupPlan {
         }
         () if settings.get(setting!("janus.insecure")) => ServerAuthentication::Given,
         () if container.is_single_node() => ServerAuthentication::OwnSecret,
-        // Keep authentication between servers enabled if the user has secured any listener. Kafka
-        // has no controller port in ZooKeeper mode, so users would not expect an unauthenticated
-        // one.
-        () if container.zookeeper && container.has_secured_listener() => {
-            ServerAuthentication::Given
-        }
+        () if container.is_secured() => ServerAuthentication::MissingSecret,
         () => ServerAuthentication::Anybody,
     };
     let program = |role| match role {
@@ -206,14 +203,22 @@ impl<'a> ContainerConfig<'a> {
             && has_one_replica
     }
 
-    fn has_secured_listener(&self) -> bool {
-        let map = self
-            .settings
-            .get(setting!("listener.security.protocol.map").allow_static())
-            .to_uppercase();
-        map.split(',').filter_map(|entry| entry.split_once(':')).any(|(name, protocol)| {
-            protocol.trim() != "PLAINTEXT" && self.listeners.iter().any(|it| it.name == name.trim())
-        })
+    /// Whether there is an authorizer, or a listener with TLS or SASL. A controller's container knows
+    /// that of the brokers' listeners only by the names that its settings mention.
+    fn is_secured(&self) -> bool {
+        let settings = self.settings;
+        let inter_broker = settings.get(setting!(INTER_BROKER));
+        let inter_broker =
+            inter_broker.unwrap_or(settings.get(setting!("security.inter.broker.protocol")));
+        let own = self.listeners.iter().chain([&self.control]).map(|it| &*it.name);
+        let names = Vec::from_iter(own.chain([inter_broker]).map(str::to_uppercase));
+        let map = settings.get(setting!("listener.security.protocol.map").allow_static());
+        let has_secured_listener = map.to_uppercase().split(',').any(|entry| {
+            entry.split_once(':').is_some_and(|(name, protocol)| {
+                protocol.trim() != "PLAINTEXT" && names.iter().any(|it| it == name.trim())
+            })
+        });
+        has_secured_listener || settings.authorizer().is_some()
     }
 
     fn broker_launch_spec(&self, both: bool) -> ServerLaunchSpec {

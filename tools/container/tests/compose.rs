@@ -273,11 +273,30 @@ fn the_controller_gets_a_port_that_no_listener_uses() {
 fn a_secured_broker_on_zookeeper_gets_no_unauthenticated_controller() {
     for (listener, trust) in [
         ("PLAINTEXT://a:9092", ServerAuthentication::Anybody),
-        ("SASL_SSL://a:9092", ServerAuthentication::Given),
+        ("SASL_SSL://a:9092", ServerAuthentication::MissingSecret),
     ] {
         let text = format!("node.id=1\nzookeeper.connect=z:2181\nadvertised.listeners={listener}");
         let settings = Settings::from_text(&text, "test", &[]).unwrap();
         assert_eq!(plan(&settings, &ContainerInfo::default()).trust, trust);
+    }
+}
+
+#[test]
+fn a_secured_container_needs_a_secret_in_every_role() {
+    let map = "listener.security.protocol.map=A:PLAINTEXT,B:SASL_PLAINTEXT,CONTROLLER";
+    for (role, lines, is_secured) in [
+        ("broker", format!("listeners=A://:1\n{map}:PLAINTEXT"), false),
+        ("broker", format!("listeners=A://:1,B://:2\n{map}:PLAINTEXT"), true),
+        ("broker", format!("listeners=A://:1\n{map}:SSL"), true),
+        ("broker,controller", "advertised.listeners=SSL://a:1".into(), true),
+        ("controller", format!("listeners=CONTROLLER://:1\n{map}:SSL"), true),
+        ("controller", format!("inter.broker.listener.name=B\n{map}:PLAINTEXT"), true),
+        ("controller", format!("authorizer.class.name={}", config::STANDARD_AUTHORIZER), true),
+    ] {
+        let text = format!("node.id=1\nprocess.roles={role}\ncontroller.quorum.voters=1@a:9,2@b:9");
+        let settings = Settings::from_text(&format!("{text}\n{lines}"), "test", &[]).unwrap();
+        let trust = plan(&settings, &ContainerInfo::default()).trust;
+        assert_eq!(trust == ServerAuthentication::MissingSecret, is_secured, "{role}: {lines}");
     }
 }
 

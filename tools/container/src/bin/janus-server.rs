@@ -286,7 +286,7 @@ fn shared_settings(
     trust: ServerAuthentication,
 ) -> Vec<(&'static str, String)> {
     let secret = match trust {
-        ServerAuthentication::Given => None,
+        ServerAuthentication::Given | ServerAuthentication::MissingSecret => None,
         ServerAuthentication::OwnSecret => Some(("janus.cluster.secret.file", SECRET.to_owned())),
         ServerAuthentication::Anybody => Some(("janus.insecure", "true".to_owned())),
     };
@@ -297,6 +297,13 @@ fn shared_settings(
 fn prepare_secret(trust: ServerAuthentication) -> Result<()> {
     match trust {
         ServerAuthentication::Given => {}
+        ServerAuthentication::MissingSecret => {
+            bail!(
+                "TLS, SASL and ACLs need a cluster secret, or any client could act as a server; \
+                 mount the same secret file in every container and set \
+                 KAFKA_JANUS_CLUSTER_SECRET_FILE to its path"
+            );
+        }
         ServerAuthentication::OwnSecret => {
             let mut file = OpenOptions::new();
             let file = file.write(true).create(true).truncate(true).mode(0o600).open(SECRET);
