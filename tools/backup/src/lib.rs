@@ -19,6 +19,7 @@ mod choice;
 mod copy;
 mod error;
 mod expiration;
+mod keys;
 mod lease;
 mod location;
 mod manifest;

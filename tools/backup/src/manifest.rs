@@ -23,6 +23,9 @@ pub(crate) struct Manifest {
     /// Every copy has the records that were acknowledged before this Unix time.
     pub(crate) started_ms: i64,
     pub(crate) files: Vec<SavedFile>,
+    /// The files that were left out, because they may hold a secret that the storage cannot protect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) omitted_files: Vec<PathBuf>,
     /// `None` on a machine that has only a controller.
     pub(crate) broker: Option<SavedBroker>,
     /// The last of the earlier runs' objects that this run has read again.
@@ -50,6 +53,9 @@ pub(crate) struct SavedBroker {
     /// `None` in a run of 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) retention: Option<RetentionDefaults>,
+    /// The encrypted SCRAM credentials, if `metadata` lacks them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sealed_users: Option<String>,
 }
 
 /// What a broker applies to groups, and to topics without settings of their own.

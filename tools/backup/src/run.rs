@@ -20,6 +20,7 @@ use util::clock::now_ms;
 use crate::copy::{CopyError, LogCopier};
 use crate::error::{Error, Result, name_some};
 use crate::expiration::retention_defaults;
+use crate::keys;
 use crate::lease::Lease;
 use crate::location::Location;
 use crate::manifest::{LogCopy, Manifest, SavedBroker, VERSION, saved_partitions};
@@ -105,14 +106,15 @@ fn lock_in_directory(
             directory.display()
         ));
     }
-    let lock = part.create_and_lock()?;
-    if part.path.metadata().map_err(Error::io("read", &part.path))?.mode() & 0o077 != 0 {
-        warnings.push(format!(
-            "the storage ignores file modes, so other users may read the keys in {}",
-            part.path.display()
-        ));
-    }
-    Ok(lock)
+    part.create_and_lock()
+}
+
+/// Whether only its owner can read a part. The brokers can read the bucket of their tiers.
+fn can_protect_keys(location: &Location, part: &Part, own: &Settings) -> Result<bool> {
+    Ok(match location.remote {
+        Some(_) => !location.shares_bucket_with(own),
+        None => part.path.metadata().map_err(Error::io("read", &part.path))?.mode() & 0o077 == 0,
+    })
 }
 
 fn lease_in_bucket(
@@ -124,7 +126,7 @@ fn lease_in_bucket(
     if options.location.shares_bucket_with(own) {
         warnings.push(
             "the bucket has the name of the one in janus.remote.url, so the brokers may be able to \
-             read the saved keys and delete the backup; use another bucket, with other credentials"
+             read and delete the backup; use another bucket, with other credentials"
                 .into(),
         );
     }
@@ -144,11 +146,13 @@ async fn add_run(
     progress: &(dyn Fn(usize, usize) + Sync),
 ) -> Result<BackupReport> {
     let mut files = options.servers.files_to_save(&options.included)?;
+    let saves_keys = can_protect_keys(&options.location, part, own)?;
     let mut manifest = Manifest {
         version: VERSION,
         cluster_id: cluster_id.to_string(),
         started_ms: now_ms(),
         files: Vec::new(),
+        omitted_files: Vec::new(),
         broker: None,
         rechecked: None,
         is_reduced: false,
@@ -167,12 +171,16 @@ async fn add_run(
         let server = ServerConfig::load(Role::Broker, config, overrides, config::environment())?;
         let broker = LocalBroker::new(&server, cluster_id, options.timeout)?;
         let (id, settings) = (own.node_id(), &server.settings);
-        let mut run = BrokerRun { id, settings, broker, copier: &mut copier, progress };
+        let mut run = BrokerRun { id, settings, saves_keys, broker, copier: &mut copier, progress };
         let saved;
         (saved, image) = run.save(&mut report).await?;
         Error::check_cluster(config, image.cluster_id.as_deref().unwrap_or_default(), cluster_id)?;
         files.extend(settings::dynamically_named_files(&image, id));
         manifest.broker = Some(saved);
+    }
+    if !saves_keys {
+        manifest.omitted_files = keys::take_private_files(&mut files, &options.servers);
+        report.warnings.extend(manifest.describe_omissions());
     }
     let files = files.iter().map(|it| settings::save(it, &mut copier.objects));
     manifest.files = files.collect::<Result<_>>()?;
@@ -266,6 +274,7 @@ pub(crate) fn open_copier(
 struct BrokerRun<'a> {
     id: i32,
     settings: &'a Settings,
+    saves_keys: bool,
     broker: LocalBroker,
     copier: &'a mut LogCopier,
     progress: &'a (dyn Fn(usize, usize) + Sync),
@@ -279,7 +288,7 @@ impl BrokerRun<'_> {
         startup::raise_open_file_limit();
         self.broker.await_commit_markers().await?;
         let (mut copies, mut failures, mut round) = (BTreeMap::new(), BTreeMap::new(), 0);
-        let (cut, records, image, missing) = loop {
+        let (cut, mut records, image, missing) = loop {
             let (cut, records) = self.broker.metadata().await?;
             let decoded = codec::decode_records(&records).map_err(|it| self.broker.error(it))?;
             let image = ClusterImage::from_records(&decoded);
@@ -312,7 +321,14 @@ impl BrokerRun<'_> {
         let objects = &mut self.copier.objects;
         let logs = objects.add_bytes(&serde_json::to_vec(&copies).expect("plain data is JSON"))?;
         let retention = Some(retention_defaults(self.settings, &image, self.id));
-        Ok((SavedBroker { cut, metadata: objects.add_bytes(&records)?, logs, retention }, image))
+        let mut sealed_users = None;
+        if !self.saves_keys {
+            let mut public = image.records();
+            sealed_users = keys::seal_users(&mut public, self.settings);
+            records = codec::encode_records(&public).into();
+        }
+        let metadata = objects.add_bytes(&records)?;
+        Ok((SavedBroker { cut, metadata, logs, retention, sealed_users }, image))
     }
 
     async fn copy(&mut self, key: PartitionId) -> Result<LogCopy, CopyError> {

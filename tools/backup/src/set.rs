@@ -35,6 +35,8 @@ pub struct BackupSet {
     pub(crate) id: Uuid,
     pub(crate) cluster_id: ClusterId,
     pub(crate) image: ClusterImage,
+    /// The encrypted SCRAM credentials that belong to `image`, until they are added to it.
+    pub(crate) sealed_users: Option<String>,
     pub(crate) cut: MetadataCut,
     /// The part and the start of the run with the newest metadata.
     pub(crate) metadata_part: usize,
@@ -141,7 +143,13 @@ impl BackupSet {
             .ok_or_else(not_found)?;
         let image = store.metadata(newest)?.ok_or_else(not_found)?;
         let (cut, metadata_part, started) = (broker.cut.clone(), newest.part, newest.started());
+        let sealed_users = broker.sealed_users.clone();
         let runs = Vec::from_iter(runs.into_iter().map(|it| it.0));
+        let last_runs = BTreeMap::from_iter(runs.iter().map(|it| (it.part, it)));
+        for (part, run) in last_runs.into_iter().filter(|_| topic.is_none()) {
+            let name = store.parts[part].name();
+            warnings.extend(run.manifest.describe_omissions().map(|it| format!("{name}: {it}")));
+        }
         let of_brokers = runs.iter().filter(|it| it.manifest.broker.is_some());
         let mut identity = Vec::from_iter(of_brokers.flat_map(|it| it.manifest.encode()));
         identity.extend(started.as_millisecond().to_be_bytes());
@@ -152,6 +160,7 @@ impl BackupSet {
             corrupt_runs: corrupt,
             cluster_id,
             image,
+            sealed_users,
             cut,
             metadata_part,
             started,

@@ -78,7 +78,7 @@ impl Servers {
         Ok(servers)
     }
 
-    fn files(&self) -> impl Iterator<Item = &ServerFile> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &ServerFile> {
         self.broker.iter().chain(&self.controller)
     }
 
@@ -193,13 +193,13 @@ fn is_plain(path: &Path) -> bool {
 }
 
 /// Writes the files of one part below the new directory `out`, each at its former absolute path.
-/// Returns where they are, and a warning if the newest run was corrupt.
+/// Returns where they are, and warnings about what is corrupt or was omitted.
 pub fn extract_files(
     location: &Location,
     name: &str,
     before: Option<Timestamp>,
     out: &Path,
-) -> Result<(Vec<PathBuf>, Option<String>)> {
+) -> Result<(Vec<PathBuf>, Vec<String>)> {
     let store = Store::open(location)?;
     let not_found = || {
         let names = util::words::list(store.parts.iter().map(Part::name));
@@ -213,12 +213,15 @@ pub fn extract_files(
             true => Ok((store.find(home, &file.object)?, file)),
             false => Err(Error::corrupt(&part.path, "it has a file whose path is not absolute")),
         };
-        part.manifest(run)?.files.into_iter().map(located).collect::<Result<Vec<_>>>()
+        let manifest = part.manifest(run)?;
+        let omissions = manifest.describe_omissions();
+        let files = manifest.files.into_iter().map(located).collect::<Result<Vec<_>>>();
+        files.map(|it| (it, omissions))
     };
     let mut runs = part.runs()?;
     runs.retain(|it| before.is_none_or(|before| *it < before));
     let newest = runs.pop().ok_or_else(not_found)?;
-    let (files, warning) = match read(newest) {
+    let ((files, omissions), warning) = match read(newest) {
         Ok(files) => (files, None),
         Err(error @ Error::Corrupt { .. }) => {
             let earlier = runs.into_iter().rev().find_map(|it| Some((it, read(it).ok()?)));
@@ -242,5 +245,8 @@ pub fn extract_files(
         written.map_err(Error::io("write", &path))?;
         fs::canonicalize(&path).map_err(Error::io("read", &path))
     };
-    Ok((files.iter().map(extract).collect::<Result<_>>()?, warning))
+    Ok((
+        files.iter().map(extract).collect::<Result<_>>()?,
+        warning.into_iter().chain(omissions).collect(),
+    ))
 }

@@ -142,6 +142,7 @@ impl Fixture {
             cluster_id: CLUSTER.into(),
             started_ms: self.time_ms,
             files: Vec::new(),
+            omitted_files: Vec::new(),
             broker: None,
             rechecked: None,
             is_reduced: false,
@@ -191,6 +192,7 @@ impl Fixture {
             topics.iter().map(|id| copier.copy((*id, 0), &cut(self.log(*id))).unwrap()).collect();
         let copied = copier.objects.bytes_added;
         let saved = SavedBroker {
+            sealed_users: None,
             cut: MetadataCut {
                 position: Position::default(),
                 bootstrap_id: None,

@@ -85,9 +85,9 @@ impl Restore {
             return self.restore_servers(&output);
         };
         let location = self.s3.locate(&self.from)?;
-        let (files, warning) =
+        let (files, warnings) =
             backup::extract_files(&location, part, self.before, out).map_err(classify)?;
-        warning.iter().for_each(|it| output.warn(it));
+        warnings.iter().for_each(|it| output.warn(it));
         Ok(output.print_json_or_message(&json!({ "files": files }), || {
             format!("wrote {} below {}", count_with_noun(files.len(), "file"), out.display())
         })?)
@@ -96,6 +96,7 @@ impl Restore {
     fn restore_servers(self, output: &Output) -> Result<()> {
         let servers = self.servers.resolve()?;
         let set = BackupSet::open(&self.s3.locate(&self.from)?, self.before, None)
+            .and_then(|it| it.with_users(&servers, self.accept_data_loss))
             .and_then(|it| it.without_servers(&self.without.into_iter().collect()))
             .map_err(classify)?;
         if let Some(obstacle) = migration::obstacles(set.metadata()).pop() {
