@@ -279,6 +279,13 @@ impl Cluster {
         self.wait_for_metadata();
     }
 
+    /// The metrics of the server with this metrics listener.
+    pub fn scrape(&self, address: &str) -> String {
+        let secret = grpc::auth::Secret::read(&self.data_dir().join("secret")).unwrap();
+        let login = format!("Bearer {}", secret.metrics_token());
+        http(address, "GET", "/metrics", &[("Authorization", &login)], "").1
+    }
+
     /// Waits until all running brokers have applied the same metadata. After an admin request, any
     /// of them then shows its effect.
     pub fn wait_for_metadata(&self) {
@@ -287,7 +294,7 @@ impl Cluster {
             let running =
                 status["brokers"].as_array()?.iter().filter(|it| it["state"] == "running");
             let offsets = running.map(|broker| {
-                let (_, page) = http(broker["metrics"].as_str()?, "GET", "/metrics", &[], "");
+                let page = self.scrape(broker["metrics"].as_str()?);
                 page.lines().find_map(|it| it.strip_prefix("janus_metadata_offset ")?.parse().ok())
             });
             (offsets.collect::<Option<BTreeSet<u64>>>()?.len() == 1).then_some(())

@@ -191,7 +191,7 @@ impl Machines {
 
     fn generate_deployment(&self) {
         let hosts = MACHINES.map(host).join(",");
-        let secure = if self.secure { "--secure" } else { "" };
+        let secure = if self.secure { "" } else { "--insecure" };
         let init =
             janus(&format!("deploy init --hosts {hosts} --mode {} {secure} --out", self.mode));
         init.argument(self.deployment_dir()).run_successfully();

@@ -5,6 +5,7 @@
 mod backups;
 mod changes;
 mod defaults;
+mod exposure;
 mod image_backups;
 mod incidents;
 mod scheduled_backups;

@@ -6,6 +6,7 @@ mod client_metrics;
 mod configuration;
 pub(crate) mod default_replication;
 mod health;
+mod listed_defaults;
 mod machines;
 mod manual;
 mod metrics;

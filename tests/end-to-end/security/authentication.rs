@@ -56,6 +56,33 @@ fn a_request_behind_a_long_poll_is_denied_after_a_revocation() {
 }
 
 #[test]
+fn a_broker_that_would_enforce_less_serves_no_client() {
+    run_python_scenario("weaker_broker", quick_or_soak(1, 2));
+    run_python_scenario("missing_client_authentication", 1);
+    run_python_scenario("missing_issuer", 1);
+}
+
+#[test]
+fn a_session_ends_with_its_credential() {
+    run_python_scenario("deleted_user", quick_or_soak(1, 2));
+    run_python_scenario("replaced_password", 1);
+    run_python_scenario("ended_certificate", 1);
+}
+
+#[test]
+fn no_change_of_a_password_stops_replication() {
+    run_python_scenario("rotation_with_a_secret", 1);
+    run_python_scenario("rotation_without_a_secret", 1);
+}
+
+#[test]
+fn no_key_stays_on_storage_that_others_can_read() {
+    for scenario in ["private_directories", "aborted_switch", "backup_without_modes"] {
+        python("scenarios/security/scenario.py", &format!("{scenario} raft")).run_successfully();
+    }
+}
+
+#[test]
 fn a_user_without_acls_cannot_exhaust_memory_or_connections() {
     run_python_scenario("budgets", 1);
 }

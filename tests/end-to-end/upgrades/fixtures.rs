@@ -7,7 +7,7 @@ use std::fs;
 
 use metadata::features::{FLOOR, LATEST};
 use serde_json::{Value, json};
-use tests::{Cluster, Program, binaries, eventually, http, with_fixture_cluster};
+use tests::{Cluster, Program, binaries, eventually, with_fixture_cluster};
 
 /// The values of one partition, in order.
 fn read(cluster: &Cluster, topic: &str, partition: i32) -> String {
@@ -388,8 +388,7 @@ fn a_pinned_cluster_reports_its_build_and_is_finalized_by_kafkas_tool() {
             let active =
                 status["controllers"].as_array().unwrap().iter().find(|it| it["role"] == "active");
             for server in [&status["brokers"][0], active.unwrap()] {
-                let (_, page) =
-                    http(server["metrics"].as_str().unwrap(), "GET", "/metrics", &[], "");
+                let page = cluster.scrape(server["metrics"].as_str().unwrap());
                 assert!(page.contains(&format!(",build=\"{build}\"}} 1")), "{page}");
                 let finalized =
                     format!("janus_feature_finalized_level{{feature=\"janus.version\"}} {LATEST}");

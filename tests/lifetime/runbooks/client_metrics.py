@@ -14,6 +14,7 @@ from sites import Site
 
 def exported(site: Site) -> str:
     opener, pages = urllib.request.build_opener(urllib.request.ProxyHandler({})), ""
+    opener.addheaders = [("Authorization", f"Bearer {site.run('security metrics-token').json()['token']}")]
     for server in json.loads((site.data / "cluster.json").read_text())["servers"]:
         if server["role"] == "broker":
             with opener.open(f"http://127.0.0.1:{server['metrics_port']}/metrics", timeout=10) as response:

@@ -2,13 +2,17 @@
 
 import socket
 import ssl
+from contextlib import closing
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
 from applications import INVOICES, OPTIONAL_TOPICS, STOCK
-from clients import can_log_in, read
+from clients import CONSUMER, can_log_in, read
 from execution import Execution
 from harness.kerberos import SERVICE
+from harness.waiting import within
 from operations import grid, operation
-from sites import Site
+from sites import TIMEOUT, Site
 from world import World
 
 DENIABLE = (INVOICES, STOCK, *OPTIONAL_TOPICS)
@@ -60,11 +64,28 @@ def change_password(step: Execution) -> None:
     set_password(step, "set-password")
 
 
+def receives(consumer: Consumer, value: bytes, seconds: float) -> bool:
+    return within(seconds, lambda: any(it.value() == value for it in consumer.consume(100, 0.1)), interval=0)
+
+
 @operation("users delete", lambda world: grid(user=world.users))
 def delete_user(step: Execution) -> None:
-    password = step.world.users.pop(step["user"])
-    if step.command(f"users delete {step['user']} --yes"):
-        step.promise("the login fails", lambda: not logs_in(step, password))
+    """The user is consuming a topic of its own. Its next record is written once every broker rejects the login."""
+    user, site = step["user"], step.site
+    password, topic = step.world.users.pop(user), f"private-{next(step.world.numbers)}"
+    step.insist(f"topics create {topic} --partitions 1 --if-not-exists")
+    step.insist(f"acls add --user {user} --operation read --topic {topic}")
+    with closing(Consumer(site.client_config(user, password) | CONSUMER | {"group.id": topic})) as consumer:
+        step.insist(f"produce {topic}", stdin="before")
+        consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
+        step.promise("the user reads", lambda: receives(consumer, b"before", 1), seconds=TIMEOUT)
+        if step.command(f"users delete {user} --yes"):
+            step.promise("the login fails", lambda: not logs_in(step, password))
+            site.problems()
+            step.insist(f"produce {topic}", stdin="after")
+            step.promise("the user reads nothing more", lambda: not receives(consumer, b"after", 2), seconds=0)
+    step.insist(f"acls remove --user {user} --topic {topic} --yes")
+    step.insist(f"topics delete {topic} --yes")
 
 
 QUOTAS = grid(key=("producer_byte_rate", "consumer_byte_rate"))

@@ -59,6 +59,9 @@ fn config_tables_markdown<const N: usize>(
 }
 
 fn default_value_text(key: &Key) -> String {
+    if let Some(rule) = key.adapted_default {
+        return rule.into();
+    }
     match key.default {
         None => String::new(),
         Some("9223372036854775807" | "1.7976931348623157E308") => "no limit".into(),

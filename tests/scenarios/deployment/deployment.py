@@ -64,7 +64,7 @@ class Deployment:
         # Those that every broker must have in force.
         self.settings = {}
         self.bootstrap = ",".join(f"{it.name}:9092" for it in self.brokers)
-        self.edit("deploy init --secure --hosts", names(self.brokers), *flags)
+        self.edit("deploy init --hosts", names(self.brokers), *flags)
         for key, value in TIMEOUTS.items():
             self.set(key, value)
 

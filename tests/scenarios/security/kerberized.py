@@ -81,6 +81,7 @@ def kerberos(cluster: ManualCluster) -> None:
     with kerberized(cluster) as (realm, broker):
         libraries_log_in(realm, broker)
         bad_tickets_fail(realm, broker)
+        session_ends_with_its_ticket(realm, broker)
         keytab_changes(realm, broker)
         backup_has_the_keytab(realm, cluster)
         realm.kinit(OUTSIDER)
@@ -130,6 +131,18 @@ def bad_tickets_fail(realm: Realm, broker: Server) -> None:
     for reason in ("Request is a replay", "integrity check failed", f"gives {OUTSIDER}@{REALM} a user name"):
         assert reason in broker.log(), reason
     assert "GSSAPI: Success" not in broker.log()
+
+
+def session_ends_with_its_ticket(realm: Realm, broker: Server) -> None:
+    """The library adds the permitted clock skew to a ticket's lifetime."""
+    config = realm.config.read_text()
+    realm.config.write_text(config.replace("[libdefaults]", "[libdefaults]\n    clockskew = 1"))
+    run(f"kinit -l 4s -k -t {realm.keytab(ALICE)} {ALICE}")
+    connection, context = Connection(broker, LISTENER), SecurityContext()
+    assert connection.login("GSSAPI", context.ticket) == 0
+    assert connection.authenticate(context.answer(connection.challenge)) == 0 and connection.is_served()
+    eventually("the end of the session", lambda: not connection.is_served())
+    realm.config.write_text(config)
 
 
 def keytab_changes(realm: Realm, broker: Server) -> None:

@@ -1,5 +1,6 @@
 """A cluster of real processes in the working directory, configured key by key as an operator would."""
 
+import hashlib
 import os
 import socket
 import ssl
@@ -104,11 +105,13 @@ class Server:
         self.start()
         self.wait()
 
-    def get(self, page: str) -> str:
+    def get(self, page: str, with_token: bool = True) -> str:
         assert self.process and self.process.poll() is None, f"{self.name} has exited"
         scheme = "https" if "janus.metrics.ssl.enable" in self.settings else "http"
         https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile="truststore"))
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), https)
+        token = hashlib.sha256(b"janus-metrics:" + Path("secret").read_bytes()).hexdigest()
+        opener.addheaders = [("Authorization", f"Bearer {token}")] * with_token
         with opener.open(f"{scheme}://{self.address('METRICS')}/{page}", timeout=30) as response:
             return str(response.read().decode())
 

@@ -89,24 +89,36 @@ class Connection(Framed):
             return False
 
 
-def check_znodes_are_protected(port: int) -> None:
-    """An anonymous session can change no znode of the cluster, and cannot read credentials."""
-    get_data, set_data, get_children, no_auth = 4, 5, 8, -102
-    session = Framed(port)
-    session.exchange(struct.pack(">iqiq", 0, 0, 30000, 0) + sized(bytes(16)))
+class AnonymousSession(Framed):
+    GET_DATA, SET_DATA, GET_CHILDREN, NO_AUTH = 4, 5, 8, -102
 
-    def call(operation: int, path: str, rest: bytes = b"\0") -> tuple[int, bytes]:
-        response = session.exchange(struct.pack(">ii", 1, operation) + sized(path.encode()) + rest)
+    def __init__(self, port: int) -> None:
+        super().__init__(port)
+        self.exchange(struct.pack(">iqiq", 0, 0, 30000, 0) + sized(bytes(16)))
+
+    def call(self, operation: int, path: str, rest: bytes = b"\0") -> tuple[int, bytes]:
+        response = self.exchange(struct.pack(">ii", 1, operation) + sized(path.encode()) + rest)
         return int.from_bytes(response[12:16], signed=True), response[20:]
 
-    paths = ["/janus"]
+
+def anonymous_znodes(port: int, *roots: str) -> dict[str, bytes]:
+    """The znodes below `roots` that an anonymous session finds, with the values that it can read."""
+    session, paths = AnonymousSession(port), list(roots)
     for path in paths:
-        # The version is wrong, so an unprotected znode stays unchanged.
-        assert call(set_data, path, struct.pack(">ii", 0, 1 << 30))[0] == no_auth, path
-        _, names = call(get_children, path)
+        _, names = session.call(session.GET_CHILDREN, path)
         while names:
             end = 4 + int.from_bytes(names[:4])
-            paths.append(f"{path}/{names[4:end].decode()}")
+            paths.append(f"{path.rstrip('/')}/{names[4:end].decode()}")
             names = names[end:]
-    assert {"/janus/brokers/ids/1", "/janus/controller", "/janus/brokers/topics/orders"} <= set(paths)
-    assert call(get_data, "/janus/config/users/alice")[0] == no_auth
+    return {path: session.call(session.GET_DATA, path)[1] for path in paths}
+
+
+def check_znodes_are_protected(port: int) -> None:
+    """An anonymous session can neither change nor read the znodes of the cluster."""
+    session, topic = AnonymousSession(port), "/brokers/topics/orders"
+    paths = ["", "/brokers", "/brokers/ids/1", "/brokers/topics", topic, f"{topic}/partitions/0/state", "/controller"]
+    paths += ["/controller_epoch", "/cluster/id", "/config/topics", "/config/users/alice", "/janus", "/janus/offset"]
+    for path in (f"/janus{it}" for it in paths):
+        # The version is wrong, so an unprotected znode stays unchanged.
+        assert session.call(session.SET_DATA, path, struct.pack(">ii", 0, 1 << 30))[0] == session.NO_AUTH, path
+        assert session.call(session.GET_DATA, path)[0] == session.NO_AUTH, path

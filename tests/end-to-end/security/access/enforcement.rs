@@ -181,7 +181,7 @@ fn audit_only_mode_logs_and_allows() {
         );
         let metrics = cluster.status()["brokers"][0]["metrics"].as_str().unwrap().to_owned();
         let shows = |value: u8| {
-            let (_, page) = tests::http(&metrics, "GET", "/metrics", &[], "");
+            let page = cluster.scrape(&metrics);
             page.contains(&format!("\njanus_acls_not_enforced {value}\n"))
         };
         assert!(shows(0));

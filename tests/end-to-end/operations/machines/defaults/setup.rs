@@ -129,7 +129,7 @@ impl<'a> Setup<'a> {
     }
 
     fn deploy(&self) {
-        let init = janus(&format!("deploy init --hosts {} --out", self.list(host)));
+        let init = janus(&format!("deploy init --insecure --hosts {} --out", self.list(host)));
         init.argument(self.machines.deployment_dir()).run_successfully();
         for number in self.numbers() {
             self.machines.copy_files(number);
