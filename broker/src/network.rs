@@ -246,6 +246,14 @@ impl NetworkConfigManager {
                 )
                 .into());
         }
+        // The controller compares only the file with the cluster's rules.
+        let rules = settings.access_rules(&wanted);
+        if !rules.may_be_weaker && rules.login < self.settings.access_rules(&self.registered).login
+        {
+            let reason = "the broker's file requires a login, and the dynamic settings would not";
+            let advice = "use SASL or ssl.client.auth=required, or see docs/security/acls.md";
+            return Err(settings.error_at_key("listeners", reason.to_owned(), advice).into());
+        }
         let next = self.load_network_config(&settings, &wanted.listeners)?;
         Ok((settings, next))
     }

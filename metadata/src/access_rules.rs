@@ -90,7 +90,7 @@ fn combine(before: &AccessRules, brokers: &[&AccessRules]) -> AccessRules {
     let listed = brokers.iter().flat_map(|it| &it.super_users);
     AccessRules {
         acls: strictness(before, brokers, |it| it.acls),
-        requires_login: strictness(before, brokers, |it| it.requires_login),
+        login: strictness(before, brokers, |it| it.login),
         super_users: listed.filter(counts).cloned().collect(),
         may_be_weaker: false,
     }
@@ -118,7 +118,7 @@ mod tests {
 
     fn rules(acls: AclMode, may_be_weaker: bool, users: &str) -> AccessRules {
         let super_users = users.split_whitespace().map(Into::into).collect();
-        AccessRules { acls, may_be_weaker, super_users, requires_login: false }
+        AccessRules { acls, may_be_weaker, super_users, ..Default::default() }
     }
 
     #[test]

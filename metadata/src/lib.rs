@@ -21,6 +21,7 @@ mod commit;
 #[cfg(feature = "contract")]
 pub mod contract;
 pub mod control;
+pub mod deleted_users;
 pub mod deletion_defaults;
 pub mod deletion_proof;
 mod delta;

@@ -11,7 +11,7 @@ use config::setting;
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use metadata::deletion_defaults::broker_settings;
-use metadata::{ConfigResource, Record};
+use metadata::{ConfigResource, Record, deleted_users};
 use security::{ScramCredential, ScramMechanism};
 use tls::PeerChain;
 use tokio::sync::watch;
@@ -27,8 +27,7 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_mins(10);
 /// Resolves to the reason when a credential ends.
 pub(super) type Revocation = BoxFuture<'static, String>;
 
-/// Wakes the sessions of a SCRAM user when its credential may have changed. A deletion closes the
-/// channel, so the sessions end even if the user is created again before they look.
+/// Wakes the sessions of a SCRAM user when its credential may have changed.
 #[derive(Default)]
 pub struct ScramSessions(Mutex<BTreeMap<(Arc<str>, ScramMechanism), watch::Sender<()>>>);
 
@@ -40,10 +39,7 @@ impl ScramSessions {
             match record {
                 Record::UserCredential(it) => {
                     let key = (it.user.clone(), it.mechanism);
-                    match it.credential {
-                        Some(_) => _ = users.get(&key).map(|sessions| sessions.send(())),
-                        None => _ = users.remove(&key),
-                    }
+                    users.get(&key).map(|sessions| sessions.send(()));
                 }
                 Record::Config(it) => {
                     wakes_all |= matches!(
@@ -70,24 +66,36 @@ pub(super) fn of_password(
     let user: Arc<str> = user.into();
     let key = (user.clone(), mechanism);
     let mut changes = locks::lock(&broker.scram_sessions.0).entry(key).or_default().subscribe();
-    broker.image().scram_credential(&user, mechanism).filter(|it| **it == proved)?;
+    let image = broker.image();
+    image.scram_credential(&user, mechanism).filter(|it| **it == proved)?;
+    let (mut known, mut deletions) = (proved, deleted_users::count(&image));
     let revocation = async move {
         let (mut replaced_at, mut end) = (None, None);
         loop {
             tokio::select! {
                 biased;
-                changed = changes.changed() => if changed.is_err() { break },
+                Ok(()) = changes.changed() => {}
                 Some(()) = OptionFuture::from(end.map(sleep_until)) => {
                     return "its password was replaced".to_owned();
                 }
+                else => break,
             }
             let image = broker.image();
             let Some(current) = image.scram_credential(&user, mechanism) else { break };
-            if *current != proved {
+            let counted = std::mem::replace(&mut deletions, deleted_users::count(&image));
+            if *current != known {
+                // The deletion may be another user's, but that cannot be told.
+                if deletions != counted {
+                    break;
+                }
+                known = current.clone();
+                replaced_at.get_or_insert_with(Instant::now);
+            }
+            if let Some(replaced_at) = replaced_at {
                 let grace_ms = broker_settings(&broker.settings, &image, broker.options.id)
                     .get(setting!("janus.sasl.replaced.password.grace.ms"));
                 let grace = Duration::from_millis(grace_ms.unsigned_abs().into());
-                end = Some(*replaced_at.get_or_insert_with(Instant::now) + grace);
+                end = Some(replaced_at + grace);
             }
         }
         "its user was deleted".to_owned()

@@ -297,7 +297,7 @@ catalogue! {
     ACCESS_RULES_DIFFER {
         name: "access_rules_differ",
         title: "access rules that are not the cluster's",
-        severity: Severity::Notice,
+        severity: Severity::Degraded,
         logged_by: LoggedBy::Monitor,
         remedy: "give all brokers the same super.users, and remove janus.access.rules.optional",
         manual: "docs/security/acls.md#the-clusters-rules",

@@ -1,6 +1,6 @@
 //! Builds the ACL authorizer and the access rules from a server's settings.
 
-use security::{AccessRules, AclMode, Authorizer, InvalidPrincipal, Principal};
+use security::{AccessRules, AclMode, Authorizer, InvalidPrincipal, LoginScope, Principal};
 
 use crate::loader::Loader;
 use crate::{Key, Listener, Listeners, Settings, setting};
@@ -28,26 +28,36 @@ impl Settings {
     /// What a broker with these settings and listeners enforces.
     pub fn access_rules(&self, listeners: &Listeners) -> AccessRules {
         let authorizer = self.authorizer().filter(|it| !it.audit_only);
-        let has_login = |it: &Listener| {
-            let properties = self.listener_security_properties(&it.name, None);
-            let demands_certificate =
-                properties.get("ssl.client.auth").is_some_and(|it| it == "required");
-            it.security_protocol.has_sasl()
-                || (it.security_protocol.has_tls() && demands_certificate)
+        let open = listeners.listeners.iter().filter(|it| !self.demands_login(it));
+        let login = match &Vec::from_iter(open)[..] {
+            [] => LoginScope::All,
+            [it] if it.name == listeners.inter_broker && listeners.listeners.len() > 1 => {
+                LoginScope::AllButInterBroker
+            }
+            _ => LoginScope::NotAll,
         };
-        let all = &listeners.listeners;
-        let is_for_clients = |it: &&Listener| it.name != listeners.inter_broker || all.len() == 1;
         AccessRules {
             acls: match &authorizer {
                 None => AclMode::Off,
                 Some(it) if it.allow_if_no_acl => AclMode::AllowByDefault,
                 Some(_) => AclMode::DenyByDefault,
             },
-            requires_login: all.iter().filter(is_for_clients).all(has_login),
+            login,
             super_users: (authorizer.iter().flat_map(|it| &it.super_users))
                 .map(ToString::to_string)
                 .collect(),
             may_be_weaker: self.get(setting!("janus.access.rules.optional")),
+        }
+    }
+
+    fn demands_login(&self, listener: &Listener) -> bool {
+        let properties = self.listener_security_properties(&listener.name, Some("OAUTHBEARER"));
+        let get = |key: &str| properties.get(key).map_or("", |it| it.trim());
+        let accepts_unsigned = get("sasl.enabled.mechanisms").contains("OAUTHBEARER")
+            && get("sasl.oauthbearer.jwks.endpoint.url").is_empty();
+        match listener.security_protocol {
+            it if it.has_sasl() => !accepts_unsigned,
+            it => it.has_tls() && get("ssl.client.auth") == "required",
         }
     }
 

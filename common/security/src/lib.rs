@@ -26,7 +26,7 @@ pub use principal::{InvalidPrincipal, Principal};
 pub use quota::{
     EntityName, QuotaEntity, QuotaError, QuotaKey, QuotaValues, Quotas, Rate, resolve_quota,
 };
-pub use rules::{AccessRules, AclMode, WeakerRules};
+pub use rules::{AccessRules, AclMode, LoginScope, WeakerRules};
 pub use scram::{CredentialError, ScramCredential, ScramMechanism};
 pub use token_bucket::{RateLimit, TokenBuckets};
 

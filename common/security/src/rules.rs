@@ -15,12 +15,21 @@ pub enum AclMode {
     DenyByDefault,
 }
 
+/// The listeners that demand a SASL login or a certificate, from the fewest to the most.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LoginScope {
+    #[default]
+    NotAll,
+    AllButInterBroker,
+    All,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AccessRules {
     pub acls: AclMode,
-    /// Whether every listener for clients demands a SASL login or a certificate.
-    pub requires_login: bool,
+    pub login: LoginScope,
     pub super_users: BTreeSet<String>,
     /// Whether the operator lets this broker enforce less than the cluster.
     pub may_be_weaker: bool,
@@ -52,7 +61,7 @@ impl WeakerRules {
             }
             Self::NoLogin => {
                 "the cluster requires a login, but a listener of the broker has neither SASL nor \
-                 ssl.client.auth=required"
+                 ssl.client.auth=required, or accepts unsigned tokens"
             }
         }
     }
@@ -61,18 +70,16 @@ impl WeakerRules {
 impl AccessRules {
     /// Whether some client may be kept from seeing a topic.
     pub fn is_secured(&self) -> bool {
-        self.acls != AclMode::Off || self.requires_login
+        self.acls != AclMode::Off || self.login != LoginScope::NotAll
     }
 
-    /// Compares a broker's rules with its cluster's. Where ACLs deny by default, they also decide
-    /// about anonymous clients.
+    /// Compares a broker's rules with its cluster's.
     pub fn check_against(&self, cluster: &Self) -> Result<(), WeakerRules> {
         match self.acls {
             _ if self.may_be_weaker => Ok(()),
-            AclMode::DenyByDefault => Ok(()),
             AclMode::Off if cluster.acls > self.acls => Err(WeakerRules::NoAuthorizer),
             _ if cluster.acls > self.acls => Err(WeakerRules::AllowsByDefault),
-            _ if cluster.requires_login && !self.requires_login => Err(WeakerRules::NoLogin),
+            _ if cluster.login > self.login => Err(WeakerRules::NoLogin),
             _ => Ok(()),
         }
     }

@@ -12,6 +12,8 @@ use tracing::info;
 
 use grpc::Leases;
 use grpc::auth::{AuthGuard, Credentials, Role, Secret};
+use metadata::access_rules;
+use security::AclMode;
 use telemetry::{ConditionMonitor, ProcessMetrics};
 
 use crate::access::AccessControl;
@@ -262,6 +264,8 @@ impl ControllerNode {
             monitor.advance_and_save_checkpoint().await;
             publication.end_streams();
         };
+        let admits_anyone = !secret.as_ref().is_some_and(Secret::is_required);
+        let enforces_acls = |image: &_| access_rules::of_cluster(image).acls != AclMode::Off;
         let ended = tokio::select! {
             ended = driver.run() => match ended {
                 Ok(()) => Err(anyhow!("the metadata store has stopped")),
@@ -276,6 +280,10 @@ impl ControllerNode {
             never = monitor.report_to_voters_while_unchecked(&peers) => never,
             never = ports.discover_reachable_ports(), if probes => never,
             never = watch_for_external_edits(&*quorum, &publication, &store_guard) => never,
+            () = publication.wait_for_image(enforces_acls), if admits_anyone => Err(anyhow!(
+                "the cluster enforces ACLs, which any client could bypass through this controller; \
+                 set janus.cluster.secret.file, and remove janus.cluster.secret.optional"
+            )),
             older = standby.run() => Err(older.into()),
             never = heartbeats.watch_lease_holders() => never,
             never = handover.transfer_when_isolated(&heartbeats) => never,

@@ -132,6 +132,12 @@ impl MetadataPublisher {
         ring.iter().max_by_key(|it| (it.epoch, it.offset)).cloned()
     }
 
+    /// Waits until this controller is active with an image that satisfies `wanted`.
+    pub async fn wait_for_image(&self, wanted: impl Fn(&ClusterImage) -> bool) {
+        let mut current = self.current.subscribe();
+        current.wait_for(|it| it.as_ref().is_some_and(|it| wanted(&it.image))).await.ok();
+    }
+
     /// Ends all metadata streams, because this controller is no longer active. The cache of recent
     /// images is kept, since committed images stay valid under the next controller.
     pub fn end_streams(&self) {

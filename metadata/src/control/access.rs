@@ -7,7 +7,7 @@ use security::{AclBinding, AclEntry, Permission, QuotaEntity, QuotaKey, Rate, Re
 use serde::{Deserialize, Serialize};
 
 use super::{CommandResult, ControlError};
-use crate::{ClientQuota, ClusterImage, Record, ResourceAcls, UserCredential};
+use crate::{ClientQuota, ClusterImage, Record, ResourceAcls, UserCredential, deleted_users};
 
 /// The maximum total size of the ACLs of one resource pattern, which are stored in a single znode.
 /// The limit also applies in raft mode, so that a switch to ZooKeeper is always possible.
@@ -102,7 +102,11 @@ pub(super) fn alter_credential(image: &ClusterImage, request: &UserCredential) -
         credential.validate(user, *mechanism).map_err(invalid)?;
     }
     let is_change = image.scram_credential(user, *mechanism) != credential.as_deref();
-    Ok(Vec::from_iter(is_change.then(|| Record::UserCredential(request.clone()))))
+    let mut records = Vec::from_iter(is_change.then(|| Record::UserCredential(request.clone())));
+    if is_change && credential.is_none() {
+        records.push(deleted_users::count_one_more(image));
+    }
+    Ok(records)
 }
 
 pub(super) fn alter_quota(image: &ClusterImage, request: &AlterClientQuota) -> CommandResult {

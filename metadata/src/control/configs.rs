@@ -8,6 +8,7 @@ use super::election::{ElectionRules, edit_partition_and_elect};
 use super::state::{CommandContext, MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION};
 use super::{AlterConfigs, CommandResult, ConfigOperation, min_isr, tier_settings, topic};
 use crate::access_rules::ACCESS_RULES;
+use crate::deleted_users::DELETED_CREDENTIALS;
 use crate::deletion_defaults::DELETION_DEFAULTS;
 use crate::{ClusterImage, Config, ConfigResource, ControlError, Partition, Record};
 
@@ -17,7 +18,7 @@ const CONFIG_BYTES_MAX: usize = 1_000_000;
 
 /// Whether the controller keeps this cluster-wide key for itself, so that clients do not see it.
 pub fn is_internal_config(key: &str) -> bool {
-    [min_isr::MIN_ISR_SOURCES, DELETION_DEFAULTS, ACCESS_RULES].contains(&key)
+    [min_isr::MIN_ISR_SOURCES, DELETION_DEFAULTS, ACCESS_RULES, DELETED_CREDENTIALS].contains(&key)
 }
 
 /// Handles AlterConfigs and IncrementalAlterConfigs. Returns no records if nothing changes.

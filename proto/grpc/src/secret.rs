@@ -72,6 +72,10 @@ impl Secret {
         Self { is_required: false, ..self }
     }
 
+    pub fn is_required(&self) -> bool {
+        self.is_required
+    }
+
     /// Reads the files again and returns whether they changed. After an error the previous secrets stay in use.
     pub fn reload(&self, path: &Path) -> Result<bool, SecretError> {
         let next = read_keys(path)?;

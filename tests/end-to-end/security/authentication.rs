@@ -59,12 +59,14 @@ fn a_request_behind_a_long_poll_is_denied_after_a_revocation() {
 fn a_broker_that_would_enforce_less_serves_no_client() {
     run_python_scenario("weaker_broker", quick_or_soak(1, 2));
     run_python_scenario("missing_client_authentication", 1);
+    run_python_scenario("listeners_without_a_login", 1);
     run_python_scenario("missing_issuer", 1);
 }
 
 #[test]
 fn a_session_ends_with_its_credential() {
     run_python_scenario("deleted_user", quick_or_soak(1, 2));
+    run_python_scenario("recreated_user", 1);
     run_python_scenario("replaced_password", 1);
     run_python_scenario("ended_certificate", 1);
 }

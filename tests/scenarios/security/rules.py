@@ -17,6 +17,11 @@ REFUSAL = "serves no client"
 ON_PURPOSE = "janus.access.rules.optional"
 
 
+def write_login() -> None:
+    login = f'{PLAIN} username="alice" password="{PASSWORD}";'
+    write_properties("alice", {"security.protocol": LISTENER, "sasl.mechanism": "PLAIN", "sasl.jaas.config": login})
+
+
 def janus(broker: Server, words: str, **options):
     command = f"{binary('janus')} --bootstrap {broker.address(LISTENER)} --command-config alice --secret-file secret"
     return attempt(*f"{command} {words}".split(), **options)
@@ -56,8 +61,7 @@ def weaker_broker(cluster: ManualCluster) -> None:
             "sasl.jaas.config": f'{PLAIN} user_alice="{PASSWORD}" user_bob="{PASSWORD}";',
         }
     cluster.start()
-    login = f'{PLAIN} username="alice" password="{PASSWORD}";'
-    write_properties("alice", {"security.protocol": LISTENER, "sasl.mechanism": "PLAIN", "sasl.jaas.config": login})
+    write_login()
     for words in ("topics create orders", "topics move orders --to 2", "acls add --user eve --operation read --group g"):
         assert (done := janus(first, words)).returncode == 0, done.stderr
     assert janus(first, "produce orders", stdin="salary\n").returncode == 0
@@ -116,6 +120,36 @@ def missing_client_authentication(cluster: ManualCluster) -> None:
     broker.settings["ssl.client.auth"] = ""
     refused = attempt(binary("janus-broker"), broker.write_config(), timeout=30)
     assert refused.returncode == 2 and "ssl.client.auth=required" in refused.stderr, refused.stderr
+
+
+def listeners_without_a_login(cluster: ManualCluster) -> None:
+    """An ACL for every user would also admit an anonymous one."""
+    cluster.plan(1, 1)
+    [controller], [broker] = cluster.controllers, cluster.brokers
+    for server in cluster.servers:
+        server.settings |= AUTHORIZER | {"janus.cluster.secret.file": "secret"}
+    broker.settings |= STORES | {
+        "listeners": broker.listeners(LISTENER, "SSL"),
+        "inter.broker.listener.name": "SSL",
+        "ssl.client.auth": "required",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.jaas.config": f'{PLAIN} user_alice="{PASSWORD}";',
+    }
+    cluster.start()
+    write_login()
+    with_plaintext = broker.listeners(LISTENER, "SSL", "PLAINTEXT")
+    for change in (f"listeners={with_plaintext}", "listener.name.ssl.ssl.client.auth=none"):
+        assert "requires a login" in janus(broker, f"config set broker 1 {change}").stderr, change
+    unsigned = {"sasl.enabled.mechanisms": "PLAIN,OAUTHBEARER", "janus.sasl.oauthbearer.allow.unsigned": "true"}
+    for mistake in ({"listeners": with_plaintext}, {"ssl.client.auth": ""}, unsigned):
+        assert is_refused(broker, mistake), mistake
+    broker.restart({ON_PURPOSE: "true"})
+    assert '"degraded"' in janus(broker, "status -o json").stdout
+
+    controller.stop()
+    controller.settings |= {"authorizer.class.name": "", "janus.cluster.secret.optional": "true"}
+    refused = attempt(binary("janus-controller"), controller.write_config(), timeout=60)
+    assert refused.returncode == 1 and "the cluster enforces ACLs" in refused.stderr, refused.stderr
 
 
 def missing_issuer(cluster: ManualCluster) -> None:

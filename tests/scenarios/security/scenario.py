@@ -14,11 +14,12 @@ from pki import PASSWORD
 from reconfiguration import dynamic
 from rejections import credentials, stalled
 from revocation import revocation
-from rules import missing_client_authentication, missing_issuer, weaker_broker
+from rules import listeners_without_a_login, missing_client_authentication, missing_issuer, weaker_broker
 from servers import ManualCluster
 from sessions import (
     deleted_user,
     ended_certificate,
+    recreated_user,
     replaced_password,
     rotation_with_a_secret,
     rotation_without_a_secret,
@@ -29,6 +30,7 @@ SCENARIOS |= {it.__name__: it for it in (revocation, budgets, budgets_of_every_a
 SCENARIOS |= {it.__name__: it for it in (weaker_broker, missing_client_authentication, missing_issuer, deleted_user)}
 SCENARIOS |= {it.__name__: it for it in (replaced_password, ended_certificate, private_directories, aborted_switch)}
 SCENARIOS |= {it.__name__: it for it in (rotation_with_a_secret, rotation_without_a_secret, backup_without_modes)}
+SCENARIOS |= {it.__name__: it for it in (recreated_user, listeners_without_a_login)}
 
 
 def main(name: str, mode: str) -> None:

@@ -1,5 +1,6 @@
 """Open connections whose password, user or certificate ends, and brokers during a rotation."""
 
+import signal
 import time
 from pathlib import Path
 
@@ -71,6 +72,21 @@ def deleted_user(cluster: ManualCluster) -> None:
     succeed(broker, "produce orders", "later\n")
     assert waiting.socket.recv(1000) == b"" and not idle.is_served() and other.is_served()
     succeed(broker, "users delete root --yes")
+
+
+def recreated_user(cluster: ManualCluster) -> None:
+    """Broker 2 learns of the deletion and the creation in one update."""
+    start(cluster, 2, {"janus.cluster.secret.file": "secret"})
+    cluster.start(*add_users("root", "alice", "bob"))
+    [controller], (first, second) = cluster.controllers, cluster.brokers
+    leaked, other = log_in(second, "bob"), log_in(second, "alice")
+    second.process.send_signal(signal.SIGSTOP)
+    controller.restart({})
+    succeed(first, "users delete bob --yes")
+    succeed(first, "users create bob", "second")
+    second.process.send_signal(signal.SIGCONT)
+    eventually("the end of the session", lambda: not leaked.is_served())
+    assert other.is_served()
 
 
 def replaced_password(cluster: ManualCluster) -> None:

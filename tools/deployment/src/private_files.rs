@@ -54,8 +54,8 @@ impl Deployment {
         let shared = directory.join(SHARED_FILE);
         Ok(first_written_secret(&config::read_properties_text(&shared)?).map(|key| {
             format!(
-                "{} has the value of {key}, so {IGNORE_FILE} leaves it out; use a config provider, \
-                 and do not commit that value",
+                "{} has the value of {key}; use a config provider. {IGNORE_FILE} now leaves out the \
+                 files with that value, but git still commits those that it already tracks",
                 shared.display()
             )
         }))
