@@ -71,6 +71,10 @@ impl BrokerAccess {
         if self.own.may_be_weaker {
             list.add(kinds::ACCESS_RULES_DIFFER, "janus.access.rules.optional is set");
         }
+        if let Some(other) = access_rules::stricter_broker(image, self.own.acls) {
+            let message = format!("it serves clients that the ACLs deny on broker {other}");
+            list.add(kinds::ACCESS_RULES_DIFFER, message);
+        }
         for user in self.own.withheld_super_users(&access_rules::of_cluster(image)) {
             let message = format!("{user} is no super user until every broker's file lists it");
             list.add(kinds::ACCESS_RULES_DIFFER, message);

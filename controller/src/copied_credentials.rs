@@ -11,13 +11,12 @@ use std::time::Duration;
 use std::{fs, io};
 
 use metadata::StoreLocation;
-use metadata::switch::{FIRST_GENERATION, StoreHint};
+use metadata::switch::StoreHint;
+use metadata_zookeeper::ZooKeeperConfig;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tracing::{info, warn};
 use util::{atomic_file, locks};
-
-use crate::ControllerStores;
 
 const FILE: &str = "copied-credentials.json";
 /// Also passes before the first attempt, so that the brokers' metadata is newer than the ensemble's. A
@@ -42,6 +41,14 @@ struct Shared {
     changed: Notify,
 }
 
+/// What the removal needs to know of its controller.
+pub(crate) struct RemovalContext<'a> {
+    pub directory: &'a Path,
+    pub load_hint: &'a (dyn Fn() -> Option<StoreHint> + Sync),
+    pub config_of: &'a (dyn Fn(&str) -> ZooKeeperConfig + Sync),
+    pub is_settled: &'a (dyn Fn() -> bool + Send + Sync),
+}
+
 /// The ensembles that may have a copy of the credentials. Clones share them.
 #[derive(Clone, Default)]
 pub struct CopiedCredentials(Arc<Shared>);
@@ -62,16 +69,12 @@ impl CopiedCredentials {
     }
 
     /// Never returns.
-    pub(crate) async fn remove(
-        &self,
-        stores: &ControllerStores,
-        is_settled: &(dyn Fn() -> bool + Send + Sync),
-    ) {
+    pub(crate) async fn remove(&self, context: &RemovalContext<'_>) {
         loop {
             let rounds = async {
                 for attempt in 1..=ATTEMPTS_MAX {
                     tokio::time::sleep((BACKOFF_STEP * attempt).min(BACKOFF_MAX)).await;
-                    if self.try_all(stores, is_settled, attempt).await {
+                    if self.try_all(context, attempt).await {
                         break;
                     }
                 }
@@ -85,23 +88,19 @@ impl CopiedCredentials {
     }
 
     /// Returns whether nothing is left to do until the hint changes.
-    async fn try_all(
-        &self,
-        stores: &ControllerStores,
-        is_settled: &(dyn Fn() -> bool + Send + Sync),
-        attempt: u32,
-    ) -> bool {
-        let (directory, hints) = (&stores.directory.path, *locks::lock(&self.0.hints));
+    async fn try_all(&self, context: &RemovalContext<'_>, attempt: u32) -> bool {
+        let RemovalContext { directory, load_hint, config_of, is_settled } = *context;
+        let hints = *locks::lock(&self.0.hints);
         let (Notes { lost_before, ensembles }, mut is_done) = (read(directory), true);
         if ensembles.is_empty() {
             return true;
         }
-        let Ok(hint) = stores.load_store_hint() else { return false };
+        let Some(hint) = load_hint() else { return false };
         if hint.target.is_some() || hint.lost_before != lost_before {
             return false;
         }
         for connect in ensembles.iter().filter(|it| connect_string(&hint.home) != Some(it)) {
-            let config = stores.zookeeper_config(connect, FIRST_GENERATION);
+            let config = config_of(connect);
             match metadata_zookeeper::remove_credentials(&config, &is_settled).await {
                 Ok(Some(0)) => {}
                 Ok(Some(users)) => {

@@ -28,6 +28,7 @@ use tonic::service::Routes;
 use tracing::{info, warn};
 use util::atomic_file;
 
+use crate::copied_credentials::RemovalContext;
 use crate::{CopiedCredentials, FatalError, raft, zookeeper};
 
 const FILE: &str = StoreHint::FILE;
@@ -345,7 +346,15 @@ impl StoreProvider for ControllerStores {
     }
 
     fn credential_cleaner(self: Arc<Self>, is_settled: IsSettled) -> Option<CredentialCleaner> {
-        Some(Box::pin(async move { self.copied_credentials.remove(&self, &*is_settled).await }))
+        Some(Box::pin(async move {
+            let context = RemovalContext {
+                directory: &self.directory.path,
+                load_hint: &|| self.load_store_hint().ok(),
+                config_of: &|connect| self.zookeeper_config(connect, FIRST_GENERATION),
+                is_settled: &*is_settled,
+            };
+            self.copied_credentials.remove(&context).await;
+        }))
     }
 
     async fn persist_hint(&self, hint: &StoreHint) -> Result<(), StoreError> {

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use security::AccessRules;
+use security::{AccessRules, AclMode};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -46,6 +46,11 @@ impl Published {
 
 pub fn of_cluster(image: &ClusterImage) -> AccessRules {
     Published::read(image).cluster
+}
+
+/// A registered broker that enforces ACLs more strictly than `acls`.
+pub fn stricter_broker(image: &ClusterImage, acls: AclMode) -> Option<BrokerId> {
+    Published::read(image).brokers.into_iter().find(|it| it.1.acls > acls).map(|it| it.0)
 }
 
 /// The record that counts a broker's rules, unless its registration was rejected.
@@ -112,7 +117,7 @@ fn strictness<T: Ord + Copy>(
 
 #[cfg(test)]
 mod tests {
-    use security::AclMode::{self, AllowByDefault, DenyByDefault, Off};
+    use security::AclMode::{AllowByDefault, DenyByDefault, Off};
 
     use super::*;
 

@@ -56,7 +56,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     ),
     ("admin-client", "config connection kafka planner records strays"),
     ("health", "admin-client config grpc kafka metadata strays"),
-    ("deployment", "admin-client config health metadata startup"),
+    ("deployment", "admin-client config grpc health metadata startup"),
     ("local-cluster", "admin-client config deployment fault-injection grpc health kafka metadata"),
     (
         "adopt",
@@ -77,7 +77,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
     (
         "lab",
         "admin-client application-history config critical-path deployment fault-injection health \
-         history kafka local-cluster",
+         history kafka local-cluster telemetry",
     ),
     (
         "console",
@@ -89,7 +89,7 @@ const DEPENDENCIES: &[(&str, &str)] = &[
         "janus",
         "admin-client adopt application-history backup bench config console critical-path demo deployment \
          fault-injection grpc health history kafka lab local-cluster metadata metadata-copy \
-         mirror recovery strays telemetry tier-protocol",
+         mirror recovery startup strays telemetry tier-protocol",
     ),
 ];
 

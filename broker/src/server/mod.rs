@@ -15,5 +15,4 @@ mod session;
 mod supervisor;
 
 pub use listener::{BoundListener, bind};
-pub use revocation::ScramSessions;
 pub use supervisor::serve;

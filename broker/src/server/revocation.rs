@@ -3,20 +3,17 @@
 //! A connection polls its [`Revocation`]s before it does anything else. So it sends nothing that was
 //! written after this broker learned of the change.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use config::setting;
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
+use metadata::deleted_users;
 use metadata::deletion_defaults::broker_settings;
-use metadata::{ConfigResource, Record, deleted_users};
 use security::{ScramCredential, ScramMechanism};
 use tls::PeerChain;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
-use util::locks;
 
 use crate::broker::Broker;
 use crate::clock::now_ms;
@@ -27,35 +24,6 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_mins(10);
 /// Resolves to the reason when a credential ends.
 pub(super) type Revocation = BoxFuture<'static, String>;
 
-/// Wakes the sessions of a SCRAM user when its credential may have changed.
-#[derive(Default)]
-pub struct ScramSessions(Mutex<BTreeMap<(Arc<str>, ScramMechanism), watch::Sender<()>>>);
-
-impl ScramSessions {
-    /// Call this after the image with these `records` is published.
-    pub fn on_metadata_update(&self, records: &[Record], is_incremental: bool) {
-        let (mut users, mut wakes_all) = (locks::lock(&self.0), !is_incremental);
-        for record in records {
-            match record {
-                Record::UserCredential(it) => {
-                    let key = (it.user.clone(), it.mechanism);
-                    users.get(&key).map(|sessions| sessions.send(()));
-                }
-                Record::Config(it) => {
-                    wakes_all |= matches!(
-                        it.resource,
-                        ConfigResource::BrokerDefault | ConfigResource::Broker(_)
-                    );
-                }
-                _ => {}
-            }
-        }
-        if wakes_all {
-            users.retain(|_, sessions| sessions.send(()).is_ok());
-        }
-    }
-}
-
 /// Follows the credential that a client has just proved to know. `None` if it has changed during the
 /// login.
 pub(super) fn of_password(
@@ -64,8 +32,7 @@ pub(super) fn of_password(
     (mechanism, proved): (ScramMechanism, ScramCredential),
 ) -> Option<Revocation> {
     let user: Arc<str> = user.into();
-    let key = (user.clone(), mechanism);
-    let mut changes = locks::lock(&broker.scram_sessions.0).entry(key).or_default().subscribe();
+    let mut changes = broker.scram_sessions.subscribe(user.clone(), mechanism);
     let image = broker.image();
     image.scram_credential(&user, mechanism).filter(|it| **it == proved)?;
     let (mut known, mut deletions) = (proved, deleted_users::count(&image));

@@ -43,7 +43,8 @@ pub fn first_written_secret(settings: &str) -> Option<&str> {
         let (key, value) = line.split_once(['=', ':', ' ', '\t'])?;
         let value = value.trim_start_matches(['=', ':', ' ', '\t']).trim_end();
         let is_secret = known_key(key).is_some_and(|it| it.is_sensitive())
-            || ["password=", "secret="].iter().any(|it| line.to_lowercase().contains(it));
+            || ["password=", "secret="].iter().any(|it| line.to_lowercase().contains(it))
+            || value.split_once("://").is_some_and(|(_, address)| address.contains('@'));
         let is_variable = value.starts_with("${") && value.find('}') == Some(value.len() - 1);
         (is_secret && !value.is_empty() && !is_variable).then_some(key)
     })
@@ -62,6 +63,7 @@ mod tests {
             ("broker.properties", "ssl.key.password = x", false),
             ("broker.properties", "#ssl.key.password=old", false),
             ("broker.properties", "listener.name.a.plain.sasl.jaas.config=\\\n  x;", false),
+            ("broker.properties", "janus.remote.endpoint=https://user:x@s3.example", false),
             ("zoo.cfg", "ssl.keyStore.password=x", false),
             ("janus-broker.service", "Environment=KAFKA_SSL_KEY_PASSWORD=x", false),
             ("passwords.properties", "alice=x", false),

@@ -5,6 +5,7 @@ use zookeeper_client::{Client, Error};
 
 use crate::access;
 use crate::config::{EnsembleSettings, OpenError, ZooKeeperConfig};
+use crate::protection::would_weaken_protection;
 use crate::session::{SessionError, children, chrooted, read, retry_on_connection_loss};
 use crate::znodes::json::{self, ReadError};
 use crate::znodes::{BROKER_IDS, CANDIDATES, CLUSTER_ID, JANUS, candidate_path, coordination};
@@ -95,8 +96,13 @@ pub(crate) async fn check_usable(
     ensemble: &EnsembleSettings,
     config: &ZooKeeperConfig,
 ) -> Result<(), SessionError> {
-    unsupported::reject_kafka_or_unsupported_metadata(&chrooted(root.clone(), ensemble)?, config)
-        .await?;
+    let client = chrooted(root.clone(), ensemble)?;
+    unsupported::reject_kafka_or_unsupported_metadata(&client, config).await?;
+    if would_weaken_protection(&client, &config.security).await? {
+        let reason = "its znodes are protected, but this controller's would be open; set \
+                      zookeeper.set.acl=true (docs/security/zookeeper.md)";
+        return Err(config.unsupported(reason).into());
+    }
     capabilities::check_multi_read_and_write_access(root, ensemble, config).await
 }
 

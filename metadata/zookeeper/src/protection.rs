@@ -4,11 +4,11 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use zookeeper_client::{Acl, Client, Error};
 
-use crate::access::{PRIVATE, READABLE};
+use crate::access::{PRIVATE, READABLE, Security};
 use crate::commit::descendants;
 use crate::config::EnsembleSettings;
 use crate::session::{children, retry_on_connection_loss};
-use crate::znodes::{BASE, CONTROLLER, CONTROLLER_EPOCH, PRODUCER_IDS};
+use crate::znodes::{BASE, CONTROLLER, CONTROLLER_EPOCH, JANUS, PRODUCER_IDS};
 
 const REQUESTS_IN_FLIGHT: usize = 256;
 /// The top-level znodes of Kafka and Janus that are not in [`BASE`]. They are listed explicitly
@@ -21,6 +21,21 @@ const OTHER_ROOTS: [&str; 6] = [
     "/kafka-acl",
     "/kafka-acl-extended",
 ];
+
+/// Whether a controller would add open znodes to protected ones. Without a login, it could add none.
+pub(crate) async fn would_weaken_protection(
+    client: &Client,
+    security: &Security,
+) -> Result<bool, Error> {
+    if security.set_acl || (security.login.is_none() && security.tls.is_none()) {
+        return Ok(false);
+    }
+    match retry_on_connection_loss(|| client.get_acl(JANUS)).await {
+        Ok((acls, _)) => Ok(acls.iter().all(|it| it.scheme() != "world")),
+        Err(Error::NoNode) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
 
 /// Restricts the ACLs of existing znodes. Every controller does this at startup. In a rolling
 /// restart, the last controller to restart thus also protects znodes that were created during the

@@ -74,7 +74,7 @@ impl Manifest {
         let needs = Vec::from_iter(needs.into_iter().flatten()).join("; and ");
         (!needs.is_empty()).then(|| {
             format!(
-                "the storage cannot protect keys, so the backup has none. A restore needs {needs}"
+                "the storage cannot protect keys, so this run has none. A restore needs {needs}"
             )
         })
     }

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use startup::ServerCredentials;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
+use util::wait_limit;
 
 use crate::error::{Error, Result};
 
@@ -80,7 +81,7 @@ impl LocalBroker {
     async fn call(&mut self, request: &BackupRequest) -> Result<BackupResponse> {
         let deadline = Instant::now() + self.patience;
         loop {
-            let reason = match timeout(REQUEST_TIMEOUT, self.try_call(request)).await {
+            let reason = match timeout(wait_limit(REQUEST_TIMEOUT), self.try_call(request)).await {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(reason)) => reason,
                 Err(_) => "it does not respond".into(),
@@ -127,13 +128,14 @@ impl LocalBroker {
         let client_id = Str::from_static("janus-backup");
         let mut connection = Connection::new(stream, client_id, RESPONSE_BYTES_MAX);
         if let Some(login) = &self.credentials.inter_broker_login {
-            connection.log_in(login.clone(), SASL_VERSIONS, REQUEST_TIMEOUT).await?;
+            connection.log_in(login.clone(), SASL_VERSIONS, wait_limit(REQUEST_TIMEOUT)).await?;
         }
         let handshake = SaslHandshakeRequest { mechanism: Str::from_static(auth::SASL_MECHANISM) };
-        let mut code = connection.call(&handshake, 1, REQUEST_TIMEOUT).await?.error_code;
+        let mut code =
+            connection.call(&handshake, 1, wait_limit(REQUEST_TIMEOUT)).await?.error_code;
         if code == 0 {
             let token = SaslAuthenticateRequest { auth_bytes: self.token.clone().into() };
-            code = connection.call(&token, 2, REQUEST_TIMEOUT).await?.error_code;
+            code = connection.call(&token, 2, wait_limit(REQUEST_TIMEOUT)).await?.error_code;
         }
         match ErrorCode::from(code) {
             ErrorCode::None => Ok(connection),
@@ -149,7 +151,7 @@ async fn exchange(
     connection: &mut Connection,
     request: &BackupRequest,
 ) -> Result<BackupResponse, String> {
-    let response = connection.call(request, 0, REQUEST_TIMEOUT).await;
+    let response = connection.call(request, 0, wait_limit(REQUEST_TIMEOUT)).await;
     response.map_err(|error| error.to_string())
 }
 

@@ -10,9 +10,8 @@ use util::{UsageError, text};
 
 use crate::Deployment;
 use crate::edits::SHARED_FILE;
-use crate::secure::{CLIENT_PROPERTIES, write_private};
+use crate::secure::{CLIENT_PROPERTIES, IGNORE_FILE, write_private};
 
-pub(crate) const IGNORE_FILE: &str = ".gitignore";
 const HEADER: &str = "\
 # `janus deploy` writes this part. It keeps out every file, except those that are known to hold no secret.
 *

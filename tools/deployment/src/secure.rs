@@ -14,14 +14,13 @@ use tls::issue::CertificateAuthority;
 use util::{UsageError, atomic_file};
 use uuid::Uuid;
 
-use crate::private_files::IGNORE_FILE;
-
 pub const CLIENT_PROPERTIES: &str = "client.properties";
 pub const LIBRDKAFKA_PROPERTIES: &str = "librdkafka.properties";
 /// The subdirectory of a local cluster where `janus up --secure` keeps certificates and passwords.
 pub const DIRECTORY: &str = "security";
 /// The file with the bearer token of the metrics listeners.
 pub const METRICS_TOKEN: &str = "metrics.token";
+pub(crate) const IGNORE_FILE: &str = ".gitignore";
 pub const MECHANISM: ScramMechanism = ScramMechanism::Sha512;
 pub const ZOOKEEPER_JAAS: &str = "zookeeper-jaas.conf";
 

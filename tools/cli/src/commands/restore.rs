@@ -94,6 +94,7 @@ impl Restore {
     }
 
     fn restore_servers(self, output: &Output) -> Result<()> {
+        startup::close_new_files_to_other_users();
         let servers = self.servers.resolve()?;
         let set = BackupSet::open(&self.s3.locate(&self.from)?, self.before, None)
             .and_then(|it| it.with_users(&servers, self.accept_data_loss))
