@@ -39,6 +39,9 @@ pub fn check(broker: &Broker) -> Vec<Condition> {
             Some(it) => list.add(kinds::METADATA_STORE_REJECTED, it.message),
             None => {}
         }
+        if telemetry::confined_panics() > 0 {
+            list.add(kinds::CONNECTION_PANICKED, "a bug has closed a connection; the log names it");
+        }
         let image = broker.image();
         broker.access.list_conditions(&image, list);
         list_stopped_mirrors(&image, broker.options.id, list);

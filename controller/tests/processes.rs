@@ -143,10 +143,12 @@ impl Drop for Cluster {
             process.kill().ok();
             process.wait().ok();
         }
-        if std::thread::panicking() {
-            for id in IDS {
-                let log = fs::read_to_string(self.path(id, "log")).unwrap_or_default();
-                eprintln!("--- controller {id}\n{log}");
+        for id in IDS {
+            let log = fs::read_to_string(self.path(id, "log")).unwrap_or_default();
+            let found = telemetry::check_log(log.as_bytes(), &[] as &[&str]).unwrap();
+            match std::thread::panicking() {
+                true => eprintln!("--- controller {id}\n{log}"),
+                false => assert!(found.is_empty(), "controller {id}: {found:#?}"),
             }
         }
     }

@@ -554,9 +554,9 @@ fn the_throttles_of_janus_end_with_their_move_and_those_of_an_operator_stay() {
 }
 
 #[test]
-#[ignore = "measures time"]
+#[ignore = "timed"]
 #[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark")]
-fn soak_planning_ten_times_the_partitions_takes_at_most_fifteen_times_as_long() {
+fn timed_planning_ten_times_the_partitions_takes_at_most_fifteen_times_as_long() {
     let measure = |partitions, is_healing| {
         let mut cluster = Cluster::striped(partitions);
         cluster.enable_balancing();
@@ -599,9 +599,9 @@ fn the_largest_topic_heals_but_gets_no_more_replicas() {
 
 /// Planning runs on its own thread. A failover can wait only for one batch of a plan.
 #[test]
-#[ignore = "measures time"]
+#[ignore = "timed"]
 #[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "a benchmark")]
-fn soak_applying_the_largest_plan_takes_a_fraction_of_a_failover() {
+fn timed_applying_the_largest_plan_takes_a_fraction_of_a_failover() {
     // One topic cannot be much larger: its assignment is limited to 1 MB.
     let mut cluster = Cluster::striped(50_000);
     let start = std::time::Instant::now();

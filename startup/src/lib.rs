@@ -42,8 +42,7 @@ pub struct ServerArguments {
 impl ServerArguments {
     /// Loads the configuration and starts logging. On failure, prints the error and returns the exit code.
     pub fn load_config_and_init_process(&self, role: Role) -> Result<ServerConfig, ExitCode> {
-        // Nothing that a server creates is open to other users.
-        umask(umask(Mode::RWXO) | Mode::RWXO);
+        close_new_files_to_other_users();
         if role == Role::Broker {
             kerberos::pass_on_java_config().map_err(|error| {
                 eprintln!("cannot apply java.security.krb5.conf: {error}; set KRB5_CONFIG instead");
@@ -61,9 +60,14 @@ impl ServerArguments {
             eprintln!("cannot open the log in janus.log.dir: {error}");
             ExitCode::FAILURE
         })?;
+        telemetry::exit_on_panic();
         raise_open_file_limit();
         Ok(server)
     }
+}
+
+pub fn close_new_files_to_other_users() {
+    umask(umask(Mode::RWXO) | Mode::RWXO);
 }
 
 /// Raises the soft limit to the hard limit, as the JVM does for Kafka.

@@ -166,6 +166,11 @@ impl MonitoredServer for BrokerMonitoring {
             u8::from(!enforces_acls && !image.acls.is_empty()),
         );
         page.write_counter(
+            "janus_connection_panics_total",
+            "Connections that a panic has closed",
+            telemetry::confined_panics(),
+        );
+        page.write_counter(
             "janus_throttled_requests_total",
             "Responses to clients that exceeded a quota",
             metrics.throttled_requests.get(),

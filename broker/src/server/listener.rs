@@ -101,7 +101,7 @@ pub(super) async fn serve(bound: BoundListener, broker: Arc<Broker>, quota: Arc<
             metrics: metrics.clone(),
             permit,
         };
-        connections.spawn(accepted.run(stream, handshake));
+        connections.spawn(telemetry::confine_panics(accepted.run(stream, handshake)));
     }
 }
 

@@ -294,12 +294,21 @@ catalogue! {
                  broker default`",
         manual: "docs/concepts/retention.md#the-clusters-defaults",
     }
+    CONNECTION_PANICKED {
+        name: "connection_panicked",
+        title: "panic in a connection",
+        severity: Severity::Degraded,
+        logged_by: LoggedBy::Monitor,
+        remedy: "report the bug with the broker's log, and restart the broker",
+        manual: "docs/operations/monitoring.md#panics",
+    }
     ACCESS_RULES_DIFFER {
         name: "access_rules_differ",
         title: "access rules that are not the cluster's",
         severity: Severity::Degraded,
         logged_by: LoggedBy::Monitor,
-        remedy: "give all brokers the same super.users, and remove janus.access.rules.optional",
+        remedy: "give all brokers the same authorizer settings, and remove \
+                 janus.access.rules.optional",
         manual: "docs/security/acls.md#the-clusters-rules",
     }
     INACTIVE_ACL {

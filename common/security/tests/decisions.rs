@@ -137,8 +137,8 @@ fn may_write_some_topic_needs_a_topic_that_no_deny_acl_covers() {
 }
 
 #[test]
-#[ignore = "make soak"]
-fn soak_a_decision_does_not_scan_the_acls() {
+#[ignore = "timed"]
+fn timed_a_decision_does_not_scan_the_acls() {
     let time = |count: usize| {
         let acls = (0..count).map(|it| match it % 3 {
             0 => acl(Allow, &format!("user-{it}"), Read, Prefixed, &format!("team-{it}.")),

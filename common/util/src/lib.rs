@@ -7,6 +7,8 @@ pub mod locks;
 pub mod procinfo;
 pub mod text;
 mod usage;
+mod wait_limit;
 pub mod words;
 
 pub use usage::UsageError;
+pub use wait_limit::{DEFAULT_TIMEOUT_SECONDS, set_timeout_seconds, wait_limit};

@@ -27,7 +27,8 @@ pub fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
 pub mod strict {
     use std::sync::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-    const POISONED: &str = "another thread panicked while it held this lock";
+    /// How the message of that panic begins.
+    pub const POISONED: &str = "another thread panicked while it held this lock";
 
     /// Locks `mutex`. Panics if it is poisoned.
     #[track_caller]

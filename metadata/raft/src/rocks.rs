@@ -7,7 +7,7 @@
 //! called.
 //!
 //! An operator may change between a source build and a package, so each version must open the files
-//! of the others, which `make source-test` checks. 7.8 cannot read the table formats above 5, not
+//! of the others, which `make run NAME=install` checks. 7.8 cannot read the table formats above 5, not
 //! every build has compression, and the default of `level_compaction_dynamic_level_bytes` changed
 //! in 8.4.
 

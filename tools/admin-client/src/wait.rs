@@ -43,7 +43,7 @@ impl WaitPolicy {
 
     /// The timeout of one request.
     pub fn call_timeout(&self) -> Duration {
-        self.limit.min(crate::CALL_TIMEOUT)
+        self.limit.min(util::wait_limit(crate::CALL_TIMEOUT))
     }
 
     pub fn start(&self) -> RetryState {

@@ -9,6 +9,7 @@ use admin_client::{Bootstrap, CALL_TIMEOUT, Connection, Credentials, check_error
 use anyhow::{Context, Result};
 use kafka::messages::FindCoordinatorRequest;
 use kafka::{ErrorCode, Request, Str};
+use util::wait_limit;
 
 use crate::probe::first_broker;
 
@@ -45,7 +46,7 @@ impl CoordinatorClient {
         request: &R,
         code: fn(&R::Response) -> i16,
     ) -> Result<()> {
-        let deadline = Instant::now() + RETRY_TIMEOUT;
+        let deadline = Instant::now() + wait_limit(RETRY_TIMEOUT);
         loop {
             let code = match self.connect_to_coordinator(key).await? {
                 Ok(coordinator) => code(&coordinator.call(request).await?),

@@ -13,6 +13,7 @@ use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::error::RDKafkaErrorCode;
 use tokio::net::TcpStream;
+use util::wait_limit;
 use util::words::plain_count_with_noun;
 
 use crate::cluster::{Cluster, ServerProcess};
@@ -221,7 +222,7 @@ pub(crate) async fn launch_and_time_first_ack(cluster: &mut dyn Cluster) -> Resu
     let bootstrap = cluster.bootstrap()?;
     let name = load::unique_topic_name();
     while let Err(error) = try_create_topic(&bootstrap, &name).await {
-        if begin.elapsed() > SERVING_TIMEOUT {
+        if begin.elapsed() > wait_limit(SERVING_TIMEOUT) {
             return Err(error).context("cannot create a topic after startup");
         }
         // Stop retrying if a server has exited. In that case `servers` returns an error with the
@@ -293,7 +294,7 @@ pub(crate) async fn measure_partition_creation(
     .await?;
     let topic = BenchmarkTopic { bootstrap: bootstrap.clone(), name: name.clone() };
     let meter = CpuMeter::start(servers)?;
-    create_topic(&admin, &name, partitions, CREATION_TIMEOUT).await?;
+    create_topic(&admin, &name, partitions, wait_limit(CREATION_TIMEOUT)).await?;
     let used = topic.run_blocking(move |bootstrap, name, cancelled| {
         let shared = Arc::new(SharedState::new(cancelled));
         producer.switch_topic(name, partitions);
@@ -320,8 +321,8 @@ pub(crate) async fn wait_until_serving(bootstrap: &Bootstrap) -> Result<()> {
     while good < GOOD_LOOKS {
         match ensure_probe_topic_in_sync(&admin).await {
             Ok(()) => good += 1,
-            Err(error) if begin.elapsed() > SERVING_TIMEOUT => {
-                let seconds = SERVING_TIMEOUT.as_secs();
+            Err(error) if begin.elapsed() > wait_limit(SERVING_TIMEOUT) => {
+                let seconds = wait_limit(SERVING_TIMEOUT).as_secs();
                 return Err(error)
                     .with_context(|| format!("the cluster is not ready after {seconds} s"));
             }

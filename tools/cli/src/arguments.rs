@@ -73,7 +73,7 @@ pub(crate) struct GlobalOptions {
     #[arg(long, global = true, value_name = "FILE", env = "JANUS_SECRET_FILE")]
     secret_file: Option<PathBuf>,
     /// Maximum time to wait for an operation that makes no progress
-    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, global = true, value_name = "SECONDS", env = "JANUS_TIMEOUT", default_value_t = util::DEFAULT_TIMEOUT_SECONDS, value_parser = clap::value_parser!(u64).range(1..))]
     timeout: u64,
 }
 
@@ -160,6 +160,7 @@ impl Arguments {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<()> {
         let common = &self.common;
+        util::set_timeout_seconds(common.timeout);
         match self.command {
             // Load no credentials here for the commands below, which need none or load their own.
             Command::Up(_)

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use util::locks::lock;
+use util::wait_limit;
 
 use crate::event::{PublishedEvent, Topic};
 use crate::fraud::{Detector, TimeResolution};
@@ -133,7 +134,7 @@ impl Groups {
                 .filter(|((topic, _), _)| topics.contains(topic))
                 .all(|(place, end)| positions.get(place).is_some_and(|position| position >= end))
         };
-        let deadline = Instant::now() + CATCH_UP_LIMIT;
+        let deadline = Instant::now() + wait_limit(CATCH_UP_LIMIT);
         while Instant::now() < deadline
             && !(caught_up(self.analytics.topics(), &self.analytics.positions())
                 && caught_up(self.recommendations.topics(), &self.recommendations.positions())

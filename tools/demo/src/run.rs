@@ -18,6 +18,7 @@ use rdkafka::Message;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use util::locks::lock;
+use util::wait_limit;
 use util::words::plain_count_with_noun;
 
 use crate::event::{PublishedEvent, Topic};
@@ -331,7 +332,7 @@ impl DemoRun {
     /// the partitions that could not be read.
     async fn read_back_into_ledger(&self) -> anyhow::Result<Vec<String>> {
         let mut unread = Vec::new();
-        let deadline = Instant::now() + VERIFY_LIMIT;
+        let deadline = Instant::now() + wait_limit(VERIFY_LIMIT);
         for topic in Topic::ALL {
             // All three topics must be read by one deadline, but allow each at least
             // `TOPIC_LIMIT_MIN`, even if an earlier topic used up the time.

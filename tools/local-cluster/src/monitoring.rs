@@ -10,6 +10,7 @@ use health::{
     describe_quorum, tool_credentials,
 };
 use tokio::time::Instant;
+use util::wait_limit;
 
 use crate::LocalCluster;
 use crate::paths::ServerPaths;
@@ -56,7 +57,7 @@ impl LocalCluster {
 
     /// The node id of the active controller. Waits for an election.
     pub async fn wait_for_active_controller(&self) -> Result<i32> {
-        let deadline = Instant::now() + ELECTION_TIMEOUT;
+        let deadline = Instant::now() + wait_limit(ELECTION_TIMEOUT);
         loop {
             if let Some(active) = self.describe_quorum().await?.reported_active_id() {
                 return Ok(active);

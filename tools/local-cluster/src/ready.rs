@@ -12,6 +12,7 @@ use health::{Features, QuorumResponses, Role, ServerId, add_voter_command, descr
 use kafka::ErrorCode;
 use kafka::messages::create_topics::CreatableTopic;
 use kafka::messages::{CreateTopicsRequest, MetadataRequest};
+use util::wait_limit;
 
 use super::state::ClusterState;
 use super::{LocalCluster, POLL_INTERVAL};
@@ -60,7 +61,7 @@ impl LocalCluster {
     /// Waits until these servers are ready: brokers are unfenced, and controllers have registered
     /// with the active controller.
     pub async fn wait_until_serving(&self, servers: &[ServerId]) -> Result<()> {
-        self.wait_for_servers_and_leaders(servers, READY_TIMEOUT).await.map(drop)
+        self.wait_for_servers_and_leaders(servers, wait_limit(READY_TIMEOUT)).await.map(drop)
     }
 
     /// Like [`Self::wait_until_serving`], with a timeout. Returns advice for the operator about
@@ -115,7 +116,7 @@ impl LocalCluster {
             match probe.poll_pending().await {
                 Some(error) => {
                     if rejected_since.get_or_insert_with(Instant::now).elapsed()
-                        >= REJECTION_TIMEOUT
+                        >= wait_limit(REJECTION_TIMEOUT)
                     {
                         let file = self.data.join(deployment::secure::CLIENT_PROPERTIES);
                         bail!("{error}, which defaults to {}", file.display());
@@ -205,7 +206,7 @@ async fn wait_for_leaders(
         if waiting < fewest {
             (fewest, progress_at) = (waiting, Instant::now());
         }
-        if waiting == 0 || progress_at.elapsed() >= ELECTION_TIMEOUT {
+        if waiting == 0 || progress_at.elapsed() >= wait_limit(ELECTION_TIMEOUT) {
             return Ok(waiting == 0);
         }
         tokio::time::sleep(POLL_INTERVAL.max(asked.elapsed() * 4)).await;
@@ -344,7 +345,7 @@ enum Readiness {
 /// Retries a validate-only CreateTopics request until it succeeds, or fails only because the operator
 /// has cordoned a broker.
 async fn wait_until_topics_can_be_created(bootstrap: &Bootstrap) -> Result<()> {
-    let deadline = Instant::now() + READY_TIMEOUT;
+    let deadline = Instant::now() + wait_limit(READY_TIMEOUT);
     let topic = CreatableTopic {
         name: "janus-readiness".into(),
         num_partitions: 1,

@@ -7,6 +7,7 @@ use admin_client::{Bootstrap, Client, check_error_code};
 use anyhow::{Context, Result, bail};
 use deployment::secure;
 use health::{Role, ServerId};
+use util::wait_limit;
 
 use super::process::{Process, Signal};
 use super::properties::SECRET_FILE;
@@ -185,13 +186,17 @@ fn shutdown_timeout(state: &ClusterState) -> Duration {
     let controllers: Vec<bool> =
         state.of_role(Role::Controller).map(|server| server.is_alive()).collect();
     let alive = controllers.iter().filter(|alive| **alive).count();
-    if alive * 2 > controllers.len() { SHUTDOWN_TIMEOUT } else { NO_QUORUM_SHUTDOWN_TIMEOUT }
+    if alive * 2 > controllers.len() {
+        wait_limit(SHUTDOWN_TIMEOUT)
+    } else {
+        NO_QUORUM_SHUTDOWN_TIMEOUT
+    }
 }
 
 /// Sends SIGKILL and waits for the process to exit.
 pub(super) async fn kill(id: ServerId, process: &Process) -> Result<()> {
     process.signal(Signal::KILL).with_context(|| format!("cannot kill {id}"))?;
-    match process.exits_within(KILL_TIMEOUT).await {
+    match process.exits_within(wait_limit(KILL_TIMEOUT)).await {
         true => Ok(()),
         false => bail!("{id} (pid {}) did not exit after SIGKILL", process.pid),
     }

@@ -1,4 +1,4 @@
-//! Tests of both stores. `on_s3` needs the server of `make tiered`; the others start what they use.
+//! Tests of both stores. `on_s3` needs the server of `make run NAME=tiered`; the others start what they use.
 
 mod credentials;
 mod directory;

@@ -8,7 +8,7 @@ use crate::{assert_mentions, open};
 
 fn variable(name: &str) -> String {
     let name = format!("JANUS_TEST_S3_{name}");
-    std::env::var(&name).unwrap_or_else(|_| panic!("{name} is not set; run `make tiered`"))
+    std::env::var(&name).unwrap_or_else(|_| panic!("{name} is not set; run `make run NAME=tiered`"))
 }
 
 /// Later lines replace the working settings.
@@ -25,7 +25,7 @@ fn trusted() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "make tiered"]
+#[ignore = "needs S3"]
 async fn s3_keeps_the_contract_within_its_prefix() {
     let neighbor = open_with("url=s3://janus/plain/contract2");
     neighbor.put("key", "x".into()).await.unwrap();
@@ -34,7 +34,7 @@ async fn s3_keeps_the_contract_within_its_prefix() {
 }
 
 #[tokio::test]
-#[ignore = "make tiered"]
+#[ignore = "needs S3"]
 async fn s3_keeps_the_contract_with_tls_and_without_a_prefix() {
     let (endpoint, trusted) = (variable("TLS_ENDPOINT"), trusted());
     contract::run(&*open_with(&format!("url=s3://janus-backups\nendpoint={endpoint}\n{trusted}")))
@@ -42,7 +42,7 @@ async fn s3_keeps_the_contract_with_tls_and_without_a_prefix() {
 }
 
 #[tokio::test]
-#[ignore = "make tiered"]
+#[ignore = "needs S3"]
 async fn wrong_settings_and_missing_permissions_are_named() {
     let (plain, tls) = (variable("ENDPOINT"), variable("TLS_ENDPOINT"));
     // The certificate has only the address.

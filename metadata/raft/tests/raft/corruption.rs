@@ -117,7 +117,7 @@ async fn no_corrupt_file_silently_undoes_a_commit() {
 }
 
 #[tokio::test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 async fn soak_no_corrupt_file_silently_undoes_a_commit() {
     assert_no_corruption_loses_commits(100).await;
 }

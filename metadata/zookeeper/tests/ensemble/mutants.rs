@@ -22,7 +22,7 @@ fn detecting_test(mutant: Mutant) -> &'static str {
 }
 
 #[test]
-#[ignore = "make mutants"]
+#[ignore = "slow"]
 fn soak_each_mutant_fails_a_test() {
     for (mutant, name, _) in ALL.iter().filter(|it| FOUND_WITH_ZOOKEEPER.contains(&it.0)) {
         let test = detecting_test(*mutant);

@@ -7,6 +7,7 @@ use admin_client::{Bootstrap, Client, NewTopic};
 use anyhow::{Context, Result, ensure};
 use kafka::messages::ListOffsetsRequest;
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
+use util::wait_limit;
 
 use super::client::ConnectionPartitions;
 
@@ -91,7 +92,7 @@ async fn partitions_per_connection(
 }
 
 async fn retry_until_ready<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
-    let deadline = Instant::now() + READY_TIMEOUT;
+    let deadline = Instant::now() + wait_limit(READY_TIMEOUT);
     loop {
         match attempt().await {
             Err(_) if Instant::now() < deadline => tokio::time::sleep(RETRY_PAUSE).await,

@@ -19,6 +19,7 @@ use history::VerdictKind;
 use local_cluster::{
     LocalCluster, ServerSelector, ServerTarget, UpOptions, find_binaries_directory,
 };
+use util::wait_limit;
 use util::{UsageError, locks, text};
 
 use crate::Inconclusive;
@@ -323,7 +324,8 @@ async fn switch_mode(cluster: LocalCluster, to: Mode) -> Result<String> {
         Mode::ZooKeeper => cluster.start_ensemble().await?,
     };
     let controllers = Controllers::of_local_cluster(&cluster).await?;
-    let switched = mode::switch(&controllers, to, &connect, SWITCHED_WITHIN, |_| {}).await?;
+    let switched =
+        mode::switch(&controllers, to, &connect, wait_limit(SWITCHED_WITHIN), |_| {}).await?;
     Ok(switched.to_string())
 }
 

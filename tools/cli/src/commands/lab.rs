@@ -32,6 +32,7 @@ use crate::output::{Format, Output, Table, confirm};
 
 mod application;
 mod check;
+mod check_logs;
 mod sets;
 mod show;
 mod sweep;
@@ -46,6 +47,7 @@ pub(crate) enum Lab {
     Run(Box<Run>),
     Test(Box<test::Test>),
     Check(Check),
+    CheckLogs(check_logs::CheckLogs),
     Compare(Compare),
 }
 
@@ -195,6 +197,7 @@ impl Lab {
             Self::Run(run) => run.run(common).await,
             Self::Test(test) => test.run(common).await,
             Self::Check(Check { path }) => check::verify(&path, &common.output()),
+            Self::CheckLogs(it) => it.run(&common.output()),
             Self::Compare(Compare { one, other, out }) => show::print_report_and_require_pass(
                 &lab::report::write_comparison_page(&one, &other, &out)?,
                 &common.output(),

@@ -13,6 +13,7 @@ use local_cluster::OutdatedLine;
 use metadata::Mode;
 use metadata::switch::StoreHint;
 use serde::Serialize;
+use util::wait_limit;
 use util::words::plain_count_with_noun;
 
 use super::recover::{RecoverOptions, recover};
@@ -60,6 +61,8 @@ pub(crate) struct ModePlanCommand {
 }
 
 /// Migrate the cluster to the other coordination mode without downtime
+///
+/// After --timeout, the switch continues unless you run `janus mode abort`.
 #[derive(Debug, Args)]
 #[command(after_help = "Servers are not restarted. For a local cluster, a ZooKeeper ensemble is \
                   started if needed.\n\nExamples:\n  janus mode switch --to zookeeper\n  janus \
@@ -67,10 +70,6 @@ pub(crate) struct ModePlanCommand {
 pub(crate) struct ModeSwitchCommand {
     #[command(flatten)]
     target: TargetModeArgs,
-    /// Maximum time to wait, in seconds. After a timeout the switch continues unless you run `janus
-    /// mode abort`
-    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
-    timeout: u64,
 }
 
 /// Abort a mode switch that has not been committed
@@ -302,7 +301,7 @@ impl ModeSwitchCommand {
             }
             None => String::new(),
         };
-        let limit = Duration::from_secs(self.timeout);
+        let limit = common.timeout();
         let report = switch(&controllers, to, &connect, limit, |step| progress.set_message(step));
         let report = report.await?;
         progress.finish_and_clear();
@@ -370,7 +369,7 @@ pub(super) async fn switch(
 
 /// Returns the voters that the active controller reports, if they include the `planned` ones.
 async fn verify_voters(controllers: &Controllers, planned: &[i32]) -> Result<Vec<i32>> {
-    let deadline = Instant::now() + ANSWERED_WITHIN;
+    let deadline = Instant::now() + wait_limit(ANSWERED_WITHIN);
     loop {
         let voters = controllers.fetch_voters().await;
         if !voters.is_empty() && planned.iter().all(|it| voters.contains(it)) {
@@ -426,7 +425,7 @@ pub(super) struct ModeResponses {
 impl ModeResponses {
     /// Queries all controllers, retrying for a while if none responds.
     pub(super) async fn fetch(controllers: &Controllers) -> Result<Self> {
-        let deadline = Instant::now() + ANSWERED_WITHIN;
+        let deadline = Instant::now() + wait_limit(ANSWERED_WITHIN);
         loop {
             match Self::fetch_once(controllers).await {
                 None if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
@@ -555,7 +554,7 @@ async fn change_mode(
     connect: &str,
     plan: bool,
 ) -> Result<ChangeModeReply> {
-    let deadline = Instant::now() + CHANGE_TIMEOUT;
+    let deadline = Instant::now() + wait_limit(CHANGE_TIMEOUT);
     let mut unanswered = false;
     loop {
         let seen = ModeResponses::fetch(controllers).await?;
@@ -571,7 +570,7 @@ async fn change_mode(
                 zookeeper_connect: connect.to_owned(),
                 plan,
             });
-            request.set_timeout(CHANGE_TIMEOUT);
+            request.set_timeout(wait_limit(CHANGE_TIMEOUT));
             match client.change_mode(request).await.map(tonic::Response::into_inner) {
                 Ok(reply) if reply.not_active.is_some() => {}
                 // Retry after a failed precondition if an earlier attempt got no response. That

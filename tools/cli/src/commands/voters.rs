@@ -18,6 +18,7 @@ use metadata::{Command, Record, codec};
 use tokio::time::timeout;
 use tonic::Code;
 use util::UsageError;
+use util::wait_limit;
 
 use crate::arguments::GlobalOptions;
 
@@ -90,7 +91,7 @@ impl QuorumRemoveCommand {
         {
             bail!("controller {} is running and could still be elected; stop it first", self.id);
         }
-        let deadline = Instant::now() + ELECTED_WITHIN;
+        let deadline = Instant::now() + wait_limit(ELECTED_WITHIN);
         let removed = loop {
             // Unregister the controller. Retry on errors, because removing the active controller
             // from the voters triggers an election.
@@ -195,7 +196,7 @@ async fn wait_for_active<F>(find: impl Fn() -> F) -> Result<Controllers>
 where
     F: Future<Output = Result<Controllers>>,
 {
-    let deadline = Instant::now() + ELECTED_WITHIN;
+    let deadline = Instant::now() + wait_limit(ELECTED_WITHIN);
     loop {
         let found = find().await?;
         if found.quorum.confirmed_active_id().is_some() || Instant::now() >= deadline {
@@ -421,7 +422,7 @@ impl Controllers {
         let cluster_id = self.cluster_id.clone();
         let mut request =
             tonic::Request::new(ChangeQuorumRequest { cluster_id, id, change: Some(change) });
-        request.set_timeout(CHANGE_TIMEOUT);
+        request.set_timeout(wait_limit(CHANGE_TIMEOUT));
         let changed = client.change_quorum(request).await;
         let reply = changed.map_err(|status| match status.code() {
             Code::Cancelled | Code::DeadlineExceeded | Code::Unavailable | Code::Unknown => anyhow!(
@@ -463,7 +464,7 @@ pub(super) async fn submit(
         principal: by.to_owned(),
         client: String::new(),
     });
-    request.set_timeout(SUBMIT_TIMEOUT);
+    request.set_timeout(wait_limit(SUBMIT_TIMEOUT));
     let reply = client.submit(request).await.map_err(|status| anyhow!("{}", status.message()))?;
     let reply = reply.into_inner();
     fail_if_not_active(reply.not_active.as_ref())?;

@@ -11,6 +11,7 @@ use anyhow::{Context, Result};
 use health::Role;
 use history::{FinalReadCoverage, MISSING_MAX};
 use util::locks::lock;
+use util::wait_limit;
 
 use super::admin::{AdminProbe, AdminProbeResult};
 use super::conditions::TestConditions;
@@ -201,7 +202,7 @@ impl Workload for BuiltInWorkload<'_> {
         self.is_gone = is_cluster_healthy
             && topics::is_unknown_to_all_brokers(self.repeat.system.as_ref(), &self.subject.topic)
                 .await;
-        let deadline = Instant::now() + FLOW_TIMEOUT;
+        let deadline = Instant::now() + wait_limit(FLOW_TIMEOUT);
         let flows = || {
             self.load.all_partitions_acked_in_phase()
                 && self.load.oldest_unacked_age_ms() < FLOWING_MS

@@ -50,10 +50,12 @@ mod verdict;
 mod workload;
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::BufReader;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use crate::experiment::{Experiment, Limits};
 use crate::system::{SystemUnderTest, unsupported_reason};
@@ -285,6 +287,19 @@ fn result_of_error(repeat: Repeat<'_>, error: &anyhow::Error) -> RepeatResult {
     RepeatResult { application, ..repeat_result::inconclusive_result(repeat, reasons) }
 }
 
+/// The first panic of each server since the cluster started. Faults cause errors, so all are expected.
+fn find_panics(system: &dyn SystemUnderTest) -> Result<Vec<String>> {
+    let mut panics = Vec::new();
+    for server in system.server_ids() {
+        let Some(path) = system.output_file(server).filter(|it| it.exists()) else { continue };
+        let found = File::open(&path)
+            .and_then(|it| telemetry::check_log(BufReader::new(it), &[""]))
+            .with_context(|| format!("cannot read {}", path.display()))?;
+        panics.extend(found.first().map(|it| format!("{server} has panicked: {it}")));
+    }
+    Ok(panics)
+}
+
 async fn run_and_save_repeat(
     plan: &RunPlan,
     system: &Arc<dyn SystemUnderTest>,
@@ -306,6 +321,11 @@ async fn run_and_save_repeat(
         }
         Err(error) => (result_of_error(repeat, &error), None),
     };
+    let panics = find_panics(system.as_ref())?;
+    if !panics.is_empty() {
+        result.verdict = VerdictKind::Fail;
+        result.reasons.splice(..0, panics);
+    }
     result.ended_ms = util::clock::now_ms();
     result.build = build;
     result.infer_incomplete_metrics();

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use health::ServerId;
 use util::locks::lock;
+use util::wait_limit;
 
 use super::active_faults::{ActiveFaults, ProcessState};
 use super::confirm::ServerProber;
@@ -54,7 +55,7 @@ pub(super) async fn run_cluster_operation(
     let mut unconfirmed = None;
     match kind {
         FaultKind::Switch => {
-            let mode = system.switch_mode(SWITCH_TIMEOUT).await?;
+            let mode = system.switch_mode(wait_limit(SWITCH_TIMEOUT)).await?;
             return Ok((format!("the cluster is in {mode} mode"), None));
         }
         FaultKind::Replace => {
@@ -77,7 +78,7 @@ pub(super) async fn run_cluster_operation(
         released(*server).await;
         system.start_server(*server).await?;
         unconfirmed = unconfirmed.or(connections.unexpected_state_reason(false).await);
-        wait_until_healthy(system, RESTART_TIMEOUT).await?;
+        wait_until_healthy(system, wait_limit(RESTART_TIMEOUT)).await?;
     }
     Ok((format!("{} restored", join_server_names(servers)), unconfirmed))
 }

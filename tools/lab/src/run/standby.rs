@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
+use util::wait_limit;
 
 use super::workload::Repeat;
 use crate::experiment::Experiment;
@@ -80,7 +81,7 @@ impl Standby {
         let copier = self.copier.insert(run.spawn().context("cannot start the copier")?);
         let group = (repeat.experiment.load.members > 0).then(|| settings::group_id(topic));
         let (mut client, deadline) =
-            (Client::connect(&target).await?, Instant::now() + STEADY_TIMEOUT);
+            (Client::connect(&target).await?, Instant::now() + wait_limit(STEADY_TIMEOUT));
         while !has_every_partition(&mut client, topic, group.as_deref()).await.unwrap_or(false) {
             if copier.try_wait()?.is_some() || Instant::now() > deadline {
                 let log = fs::read_to_string(log).unwrap_or_default();

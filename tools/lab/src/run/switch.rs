@@ -13,6 +13,7 @@ use anyhow::{Context, Result};
 use health::{Role, ServerId};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
+use util::wait_limit;
 
 use crate::experiment::{FaultTarget, SwitchStep};
 use crate::system::SystemUnderTest;
@@ -70,9 +71,12 @@ impl ModeSwitchTracker {
             Ok(())
         };
         let late = || {
-            format!("the switch did not reach step '{step}' within {} s", STEP_TIMEOUT.as_secs())
+            format!(
+                "the switch did not reach step '{step}' within {} s",
+                wait_limit(STEP_TIMEOUT).as_secs()
+            )
         };
-        timeout(STEP_TIMEOUT, reached).await.with_context(late)?
+        timeout(wait_limit(STEP_TIMEOUT), reached).await.with_context(late)?
     }
 
     fn read_new_steps(&mut self) -> Result<()> {

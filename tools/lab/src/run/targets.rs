@@ -10,6 +10,7 @@ use health::{Role, ServerId};
 use kafka::messages::{FindCoordinatorRequest, MetadataResponse};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
+use util::wait_limit;
 
 use super::describe::join_server_names;
 use crate::experiment::{FaultTarget, RegionTopology, TargetPartition};
@@ -60,7 +61,7 @@ impl TargetResolver<'_> {
         target: &FaultTarget,
         random: &mut StdRng,
     ) -> Result<Vec<ServerId>> {
-        let deadline = Instant::now() + FIND_TIMEOUT;
+        let deadline = Instant::now() + wait_limit(FIND_TIMEOUT);
         loop {
             let found = self.resolve(target, random).await;
             let running = self.running_servers()?;

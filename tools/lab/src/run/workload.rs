@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use critical_path::ServerRecording;
 use health::Mode;
+use util::wait_limit;
 
 use super::elections::QuorumElectionStats;
 use super::folder::SavedHistory;
@@ -41,7 +42,8 @@ impl Repeat<'_> {
     }
 
     pub(super) fn health_timeout(&self) -> Duration {
-        HEALTH_TIMEOUT + HEALTH_TIMEOUT_PER_PARTITION * self.experiment.cluster.idle_partitions
+        wait_limit(HEALTH_TIMEOUT)
+            + HEALTH_TIMEOUT_PER_PARTITION * self.experiment.cluster.idle_partitions
     }
 
     pub(super) async fn read_setup(&self, topic: &str) -> ReportedClusterSetup {

@@ -35,6 +35,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use tokio::process::Command;
 use util::locks::lock;
+use util::wait_limit;
 
 use super::{DetectionTimeout, FaultCapabilities, Signal, SystemUnderTest};
 use crate::experiment::{read_toml_text, toml_error};
@@ -257,7 +258,7 @@ impl SystemUnderTest for ExternalCluster {
         for id in &self.file.brokers {
             self.refresh_pid(*id).await;
         }
-        let deadline = Instant::now() + READY_TIMEOUT;
+        let deadline = Instant::now() + wait_limit(READY_TIMEOUT);
         while let Err(missing) = self.health().await {
             if Instant::now() >= deadline {
                 bail!("{} is not ready: {missing}", self.file.name);

@@ -13,6 +13,7 @@ use local_cluster::{KafkaCluster, KafkaOptions, KafkaRelease, Process, find_bina
 use rustix::process::Signal as Sent;
 use tempfile::TempDir;
 use util::locks::lock;
+use util::wait_limit;
 
 use super::{
     DetectionTimeout, ENSEMBLE, FaultCapabilities, HEARTBEAT, REBALANCE_DELAY, REPLICA_LAG,
@@ -265,8 +266,8 @@ impl SystemUnderTest for ApacheKafka {
         };
         sent.with_context(|| format!("{signal:?} {server}").to_lowercase())?;
         let ends = matches!(signal, Signal::Kill | Signal::Stop);
-        if ends && !process.exits_within(END_TIMEOUT).await {
-            bail!("{server} did not exit within {} s", END_TIMEOUT.as_secs());
+        if ends && !process.exits_within(wait_limit(END_TIMEOUT)).await {
+            bail!("{server} did not exit within {} s", wait_limit(END_TIMEOUT).as_secs());
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ use anyhow::{Context, Result, bail};
 use deployment::secure::{SecurityFiles, scram_argument, write_private};
 use fault_injection::{ClockSkewControl, FaultyDisk, Network, preload};
 use health::{Role, ServerId};
+use util::wait_limit;
 
 use crate::paths::ServerPaths;
 use crate::ports::{PortReservations, ServerCounts};
@@ -134,12 +135,10 @@ impl KafkaOptions {
     /// The full version, from the name of the broker's jar.
     pub fn installed_version(&self) -> Result<String> {
         let number = self.release.major_minor_version();
-        let target =
-            if self.release == KafkaRelease::Kafka44 { "tools-bench" } else { "tools-test" };
         let libs = self.home.join("libs");
         let version = java::version_of(&libs).with_context(|| {
             format!(
-                "Apache Kafka {number} not found in {}; run `make {target}` to download it",
+                "Apache Kafka {number} not found in {}; run `make tools-test` to download it",
                 self.home.display()
             )
         })?;
@@ -255,7 +254,7 @@ impl KafkaCluster {
     /// Waits until every started server is ready and the started brokers all see each other as
     /// unfenced.
     pub async fn wait_until_serving(&mut self) -> Result<()> {
-        let deadline = Instant::now() + READY_TIMEOUT;
+        let deadline = Instant::now() + wait_limit(READY_TIMEOUT);
         let started = self.servers.iter().filter(|server| server.process.is_some());
         let started: Vec<ServerId> = started.map(|server| server.id).collect();
         let brokers = started.iter().filter(|id| id.role == Role::Broker);
@@ -272,7 +271,7 @@ impl KafkaCluster {
                     self.start(id)?;
                 }
                 if Instant::now() >= deadline {
-                    let seconds = READY_TIMEOUT.as_secs();
+                    let seconds = wait_limit(READY_TIMEOUT).as_secs();
                     bail!("Apache Kafka {id} is not ready after {seconds} s\n{told}");
                 }
                 tokio::time::sleep(READY_POLL).await;
@@ -288,7 +287,7 @@ impl KafkaCluster {
 
     /// Sends SIGTERM. Returns false if the graceful shutdown timed out and the server was killed.
     pub async fn stop(&self, id: ServerId) -> Result<bool> {
-        stop::terminate(id, self.running_process(id)?, SHUTDOWN_TIMEOUT).await
+        stop::terminate(id, self.running_process(id)?, wait_limit(SHUTDOWN_TIMEOUT)).await
     }
 
     /// Returns the process of a server that is running or paused.
@@ -372,7 +371,7 @@ impl Drop for KafkaCluster {
             let _ = process.signal(Signal::KILL);
         }
         // Wait for the processes to exit, because the caller may delete their directory next.
-        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
+        let deadline = Instant::now() + wait_limit(SHUTDOWN_TIMEOUT);
         while processes().any(Process::is_alive) && Instant::now() < deadline {
             std::thread::sleep(crate::POLL_INTERVAL);
         }

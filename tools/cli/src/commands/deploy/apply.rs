@@ -15,6 +15,7 @@ use futures::future::join_all;
 use health::{Health, Role, Status};
 use serde_json::json;
 use util::UsageError;
+use util::wait_limit;
 use util::words::list;
 
 use super::steps::{Executor, switch_in_progress};
@@ -234,7 +235,8 @@ async fn observe_cluster(
     wanted: &Wanted,
     may_respond: bool,
 ) -> Result<(Status, Option<ClusterState>)> {
-    let (mut probe, deadline) = (create_probe(options)?, Instant::now() + RESPONDS_WITHIN);
+    let (mut probe, deadline) =
+        (create_probe(options)?, Instant::now() + wait_limit(RESPONDS_WITHIN));
     loop {
         // Expired certificates make the probe fail, and are among the things to replace.
         let status = probe.status().await.unwrap_or_else(|error| Status {

@@ -11,6 +11,7 @@ use clap::Args;
 use futures::future::join_all;
 use metadata_copy::{ImageCopy, Origin};
 use serde::Serialize;
+use util::wait_limit;
 
 use super::difference;
 use crate::arguments::GlobalOptions;
@@ -42,7 +43,7 @@ impl MetadataVerifyCommand {
         let active = controllers
             .active()
             .context("no controller is active, so there is no reference to compare with")?;
-        let deadline = Instant::now() + SETTLED_WITHIN;
+        let deadline = Instant::now() + wait_limit(SETTLED_WITHIN);
         let (believed, found) = loop {
             let (copies, errors) = fetch_image_copies(&controllers, true).await;
             let believed =

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use health::BrokerState;
 use metadata::Uuid;
 use tier_protocol::{BucketStatus, StoredTier, TierRequest, TierResponse, TierStatus};
+use util::wait_limit;
 
 use crate::Inconclusive;
 use crate::arguments::GlobalOptions;
@@ -47,7 +48,8 @@ impl Brokers {
     }
 
     pub(super) async fn ask(&self, broker: i32, request: &TierRequest) -> Result<TierResponse> {
-        let timeout = if *request == TierRequest::Status { self.timeout } else { BUCKET_TIMEOUT };
+        let timeout =
+            if *request == TierRequest::Status { self.timeout } else { wait_limit(BUCKET_TIMEOUT) };
         let asking = async {
             let address = self.addresses.get(&broker).context("it is not running")?;
             let connection = Connection::open(address, &self.credentials, self.timeout).await?;

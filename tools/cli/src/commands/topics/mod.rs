@@ -20,6 +20,7 @@ mod replication_factor;
 use delete_records::DeleteRecords;
 use describe::{Describe, List};
 use placement::{Elect, Move};
+use util::wait_limit;
 
 /// How long `janus topics create` waits for the new topic's partition leaders to appear in the
 /// brokers' metadata.
@@ -141,7 +142,7 @@ pub(super) async fn wait_until_visible(
     client: &mut Client,
     name: &str,
 ) -> Result<MetadataResponseTopic> {
-    let deadline = Instant::now() + VISIBLE_TIMEOUT;
+    let deadline = Instant::now() + wait_limit(VISIBLE_TIMEOUT);
     loop {
         let metadata = client.metadata(Some(&[name.to_owned()])).await?;
         let topic = metadata.topics.into_iter().next().filter(|topic| topic.error_code == 0);
@@ -155,7 +156,7 @@ pub(super) async fn wait_until_visible(
             None if Instant::now() >= deadline => bail!(
                 "topic '{name}' was created but is not in the broker metadata after {} s; run \
                  `janus status` for details",
-                VISIBLE_TIMEOUT.as_secs()
+                wait_limit(VISIBLE_TIMEOUT).as_secs()
             ),
             _ => tokio::time::sleep(VISIBLE_POLL).await,
         }
