@@ -16,10 +16,13 @@ from pathlib import Path
 import go_suites
 import librdkafka
 from harness.programs import Properties
+from harness.waiting import TIMEOUT
 from servers import SYSTEMS, check_running, empty_directory, require_private_network
 from suite import HERE, KAFKA_VERSION, Outcomes, Suite
 
-TEST_TIMEOUT = 1800
+TEST_TIMEOUT = 15 * TIMEOUT
+# For all suites of a client together. A suite whose tests skip themselves must not pass.
+PASSES_MIN = {"librdkafka": 145, "franz-go": 77, "sarama": 76, "kafka-go": 220}
 KNOWN_FAILURES = HERE / "known-failures.txt"
 
 
@@ -92,6 +95,11 @@ def main() -> int:
     if not selections:
         parser.error("no test is selected")
     passed = [report(*selection) for selection in selections]
+    for client, minimum in PASSES_MIN.items() if not (options.only.pattern or options.failed_on) else ():
+        own = [load(out, test) for suite, out, tests in selections if suite.name.startswith(client) for test in tests]
+        if (count := sum([*it.values()].count("PASS") for it in own)) < minimum:
+            print(f"TOO FEW: {count} tests of {client} have passed, instead of at least {minimum}")
+            passed.append(False)
     return 0 if all(passed) else 1
 
 

@@ -1,5 +1,5 @@
-# Unit tests of the alerts for mirrors and backups, for `make alerts`. A series has one value per minute. Each test lists
-# all the alerts that fire. `make mirror` checks that a copier has these metrics.
+# Unit tests of the alerts for mirrors and backups, for `make run NAME=alerts`. A series has one value per minute. Each test lists
+# all the alerts that fire. `make run NAME=mirror` checks that a copier has these metrics.
 rule_files: [../../deploy/prometheus/alerts.yml, ../../deploy/prometheus/mirror-alerts.yml]
 evaluation_interval: 1m
 tests:

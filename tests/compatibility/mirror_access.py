@@ -1,4 +1,4 @@
-"""The arguments, logins and permissions of `make mirror`: what is rejected, and what the source gets to see."""
+"""The arguments, logins and permissions of the check `mirror`: what is rejected, and what the source gets to see."""
 
 import json
 import struct

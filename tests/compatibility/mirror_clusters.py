@@ -1,4 +1,4 @@
-"""The source, the target and the copier of `make mirror`."""
+"""The source, the target and the copier of `make run NAME=mirror`."""
 
 import json
 import re

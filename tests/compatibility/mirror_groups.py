@@ -1,4 +1,4 @@
-"""One application in three client libraries, which `make mirror` moves from Kafka to Janus.
+"""One application in three client libraries, which `make run NAME=mirror` moves from Kafka to Janus.
 
 It writes its values in an aborted transaction and again in a committed one. Then it joins its group, reads a given
 number of committed records, and commits their offsets. It prints the partition, offset and value of each.

@@ -1,4 +1,4 @@
-"""Writes every kind of log to the source of `make mirror`, and compares the logs of both clusters."""
+"""Writes every kind of log to the source of `make run NAME=mirror`, and compares the logs of both clusters."""
 
 import random
 import struct

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from harness import logs
 from harness.programs import Properties, binary, location, run, write_properties
 from harness.waiting import wait_until
 
@@ -60,6 +61,8 @@ def daemon(directory: Path, *command: str | Path) -> Iterator[None]:
             send_signal(directory, signal.SIGKILL)
         wait_until(f"{directory.name} to exit", lambda: not is_running(directory))
         (directory / "pid").unlink()
+    if Path(command[0]).name.startswith("janus"):
+        assert not (found := logs.findings([directory / "log"])), found
 
 
 @contextmanager

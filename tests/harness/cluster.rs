@@ -2,17 +2,18 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::modes::test_name;
+use crate::program::scaled;
 use crate::{
-    Program, QUICK_JVM, eventually, http, kafka_tool, kcat, logs, print_uncaptured, python,
+    Mode, Program, QUICK_JVM, eventually, http, kafka_tool, kcat, logs, print_uncaptured, python,
 };
 
 /// A setting that disables the initial group rebalance delay, which is not needed because tests
@@ -34,31 +35,8 @@ pub const SHORT_TIMEOUTS: &str = "short timeouts";
 /// A setting for tests that inject ZooKeeper faults: three servers instead of one.
 pub const FULL_ENSEMBLE: &str = "--zookeepers 3";
 
-/// Where the cluster stores its metadata: in a raft quorum or in ZooKeeper.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
-    /// A raft quorum of the controllers.
-    Raft,
-    /// A ZooKeeper ensemble: one server, unless the test asks for [`FULL_ENSEMBLE`].
-    ZooKeeper,
-}
-
-impl Mode {
-    /// Both metadata modes. Tests run in each of them.
-    pub const ALL: [Self; 2] = [Self::Raft, Self::ZooKeeper];
-}
-
-impl fmt::Display for Mode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Raft => "raft",
-            Self::ZooKeeper => "zookeeper",
-        })
-    }
-}
-
-/// A running cluster. It is stopped and removed when it is dropped; its data stays when the test
-/// has failed and `JANUS_TEST_KEEP` is set.
+/// A running cluster. When it is dropped, its logs are checked, and it is stopped and removed. Its data
+/// stays when the test has failed and `JANUS_TEST_KEEP` is set.
 #[derive(Debug)]
 pub struct Cluster {
     pub mode: Mode,
@@ -68,19 +46,11 @@ pub struct Cluster {
     expected_errors: RefCell<Vec<&'static str>>,
 }
 
-/// Runs a test on a new cluster in each mode, then checks the server logs.
+/// Runs a test on a new cluster in each of [its modes](Mode::of_this_test), then checks the server logs.
 ///
 /// `settings` are `key=value` for every server that knows the key, or flags of `janus up`.
 pub fn with_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
-    for mode in Mode::ALL.into_iter().filter(is_mode_enabled) {
-        with_cluster_in(mode, settings, &test);
-    }
-}
-
-/// Like [`with_cluster`], for slow tests that inject no faults and do not depend on the metadata
-/// mode. Runs only in raft mode, except under `make soak`.
-pub fn with_cluster_in_any_mode(settings: &[&str], test: impl Fn(&Cluster)) {
-    for mode in Mode::ALL.into_iter().filter(is_mode_enabled).take(crate::quick_or_soak(1, 2)) {
+    for mode in Mode::of_this_test() {
         with_cluster_in(mode, settings, &test);
     }
 }
@@ -92,7 +62,7 @@ pub fn with_cluster_in(mode: Mode, settings: &[&str], test: impl FnOnce(&Cluster
 
 /// Like [`with_cluster`], but the cluster is created and started by the programs in `release`.
 pub fn with_cluster_of_release(release: &Path, settings: &[&str], test: impl Fn(&Cluster)) {
-    for mode in Mode::ALL.into_iter().filter(is_mode_enabled) {
+    for mode in Mode::of_this_test() {
         run_and_check_logs(Instant::now(), Cluster::start_release(release, mode, settings), &test);
     }
 }
@@ -100,17 +70,14 @@ pub fn with_cluster_of_release(release: &Path, settings: &[&str], test: impl Fn(
 /// Runs a test in every mode on a cluster started from the data of an earlier version, in
 /// `tests/fixtures`. That data was captured after killing all servers at once.
 pub fn with_fixture_cluster(version: &str, test: impl Fn(&Cluster)) {
-    for mode in Mode::ALL.into_iter().filter(is_mode_enabled) {
+    for mode in Mode::of_this_test() {
         run_and_check_logs(Instant::now(), Cluster::start_from_fixture(mode, version), &test);
     }
 }
 
 fn run_and_check_logs(begin: Instant, cluster: Cluster, test: impl FnOnce(&Cluster)) {
     let mode = cluster.mode;
-    let outcome = catch_unwind(AssertUnwindSafe(move || {
-        test(&cluster);
-        logs::assert_no_errors_or_loops(&cluster.logs(), &cluster.expected_errors.borrow());
-    }));
+    let outcome = catch_unwind(AssertUnwindSafe(move || test(&cluster)));
     if let Err(failure) = outcome {
         // Repeat the failure after the server logs, so that it is at the end of the output.
         let message = failure.downcast_ref::<String>().map(String::as_str);
@@ -120,17 +87,6 @@ fn run_and_check_logs(begin: Instant, cluster: Cluster, test: impl FnOnce(&Clust
     }
     let name = test_name();
     print_uncaptured(format!("  {name} in {mode} mode: {:.1} s", begin.elapsed().as_secs_f64()));
-}
-
-/// The path of the running test, after which Rust's test harness names its thread.
-pub(crate) fn test_name() -> String {
-    std::thread::current().name().unwrap_or("test").to_owned()
-}
-
-/// Whether to run tests in `mode`. `JANUS_TEST_MODE` restricts them to one mode, for debugging.
-pub(crate) fn is_mode_enabled(mode: &Mode) -> bool {
-    std::env::var("JANUS_TEST_MODE").is_ok_and(|wanted| wanted == mode.to_string())
-        || std::env::var_os("JANUS_TEST_MODE").is_none()
 }
 
 /// The base port of the next test cluster. Concurrent tests use different port ranges, which also
@@ -372,9 +328,10 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        let logs = self.logs();
         if std::thread::panicking() {
             eprintln!("the test failed in {} mode", self.mode);
-            logs::show_tails(&self.logs());
+            logs::show_tails(&logs);
         }
         let keep = std::thread::panicking() && std::env::var_os("JANUS_TEST_KEEP").is_some();
         if keep {
@@ -382,7 +339,7 @@ impl Drop for Cluster {
             eprintln!("what is left of it: {}", self.scratch_dir().display());
         }
         if !keep {
-            // Kill the servers instead of stopping them: their logs have been checked, and a
+            // Kill the servers instead of stopping them: their logs have been read, and a
             // graceful shutdown takes seconds. Ignore the exit status, because the command fails if
             // no server is running.
             self.janus("kill all").run();
@@ -390,6 +347,9 @@ impl Drop for Cluster {
         let down = self.janus(if keep { "down" } else { "down --wipe --yes" }).run();
         if !down.status.success() {
             eprintln!("{down}");
+        }
+        if !std::thread::panicking() {
+            logs::assert_no_errors_or_loops(&logs, &self.expected_errors.borrow());
         }
     }
 }
@@ -419,6 +379,8 @@ pub fn janus_of_release(release: &Path, words: &str) -> Program {
     for variable in ["JANUS_DATA", "JANUS_BOOTSTRAP", "RUST_LOG"] {
         program = program.env(variable, "");
     }
+    let timeout = scaled(Duration::from_mins(1)).as_secs().to_string();
+    program = program.env("JANUS_TIMEOUT", &timeout);
     // The ZooKeeper servers that `janus` starts inherit these JVM options.
     program.env("JAVA_TOOL_OPTIONS", QUICK_JVM).split_args(words)
 }

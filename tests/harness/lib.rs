@@ -1,7 +1,7 @@
 //! The harness of the end-to-end tests: real servers, real clients, deadlines on everything.
 //!
 //! ```text
-//!  test ──> with_cluster ──> for every mode: Cluster (janus up ... janus down --wipe)
+//!  test ──> with_cluster ──> for its modes: Cluster (janus up ... janus down --wipe)
 //!                                │
 //!             kcat, Kafka's tools, Python, janus: Program ──> ProcessOutput or BackgroundProcess
 //! ```
@@ -19,6 +19,7 @@ mod cluster;
 mod logs;
 mod machines;
 pub mod manual;
+mod modes;
 mod program;
 mod shared;
 mod znodes;
@@ -28,14 +29,15 @@ pub use clients::{
     JavaClient, QUICK_JVM, java_source, kafka_tool, kcat, python, reference_java_source,
 };
 pub use cluster::{
-    Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, binaries, demo_binaries, janus, janus_of_release,
-    with_cluster, with_cluster_in, with_cluster_in_any_mode, with_cluster_of_release,
-    with_fixture_cluster,
+    Cluster, FULL_ENSEMBLE, SHORT_TIMEOUTS, binaries, demo_binaries, janus, janus_of_release,
+    with_cluster, with_cluster_in, with_cluster_of_release, with_fixture_cluster,
 };
+pub use logs::assert_no_errors_or_loops;
 pub use machines::{
     FOURTH_MACHINE, Machines, host, with_bare_machines, with_machines, with_secured_machines,
     with_secured_machines_in,
 };
+pub use modes::Mode;
 pub use program::{
     BackgroundProcess, ProcessOutput, Program, eventually, print_uncaptured, quick_or_soak,
 };

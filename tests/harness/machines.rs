@@ -28,7 +28,8 @@ use admin_client::Bootstrap;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::cluster::{Mode, binaries, is_mode_enabled, janus, test_name};
+use crate::cluster::{binaries, janus};
+use crate::modes::{Mode, test_name};
 use crate::{Program, eventually, logs, print_uncaptured};
 
 /// The environment variable that passes the test's directory to the process inside the namespaces.
@@ -72,7 +73,7 @@ exec chroot "$root" "$@"
 
 /// Runs a test on three machines in each mode, as PID 1 of new namespaces. Requires root.
 pub fn with_machines(test: impl FnOnce(&Machines)) {
-    run_in_modes(&Mode::ALL, MachineSetup::Deployed, test);
+    run_in_modes(&Mode::both(), MachineSetup::Deployed, test);
 }
 
 /// Like [`with_machines`], with TLS, SCRAM and ACLs. It starts in ZooKeeper mode, so that the
@@ -101,7 +102,7 @@ enum MachineSetup {
 fn run_in_modes(modes: &[Mode], setup: MachineSetup, test: impl FnOnce(&Machines)) {
     let name = test_name();
     if let Some(folder) = std::env::var_os(INSIDE) {
-        let mode = Mode::ALL.into_iter().find(is_mode_enabled).expect("one mode is wanted");
+        let mode = Mode::both()[0];
         let begin = Instant::now();
         let machines = Machines::start(mode, setup, PathBuf::from(folder));
         test(&machines);
@@ -117,7 +118,7 @@ fn run_in_modes(modes: &[Mode], setup: MachineSetup, test: impl FnOnce(&Machines
         "{name} makes network namespaces, bridges and mounts: run it as root, on a kernel with \
          overlayfs, where iproute2 and util-linux are installed"
     );
-    modes.iter().copied().filter(is_mode_enabled).for_each(|mode| rerun_in_namespaces(&name, mode));
+    modes.iter().for_each(|mode| rerun_in_namespaces(&name, *mode));
 }
 
 /// Reruns the test in new namespaces. That process is killed when this thread exits, which also

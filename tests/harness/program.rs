@@ -11,8 +11,15 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncWriteExt;
 
-/// The default timeout, long enough for a busy machine.
+/// How long a test waits for an event, unless `JANUS_TEST_TIMEOUT` has another number of seconds.
 const LIMIT_DEFAULT: Duration = Duration::from_secs(120);
+
+/// Changes a limit on a hang in proportion to `JANUS_TEST_TIMEOUT`.
+pub(crate) fn scaled(limit: Duration) -> Duration {
+    let Ok(seconds) = std::env::var("JANUS_TEST_TIMEOUT") else { return limit };
+    let seconds: u32 = seconds.parse().expect("JANUS_TEST_TIMEOUT is a number of seconds");
+    limit.mul_f64(f64::from(seconds) / LIMIT_DEFAULT.as_secs_f64())
+}
 
 /// The maximum interval between two polls of a condition. Polling backs off to it, because most
 /// polls start a process.
@@ -127,7 +134,7 @@ impl Program {
     pub fn run(mut self) -> ProcessOutput {
         self.configure_stdio();
         let line = self.command_line();
-        let limit = self.limit;
+        let limit = scaled(self.limit);
         let mut command = tokio::process::Command::from(self.command);
         command.kill_on_drop(true);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -208,7 +215,7 @@ impl std::fmt::Display for ProcessOutput {
 impl BackgroundProcess {
     /// Waits for the next line that satisfies `wanted`, and returns it.
     pub fn wait_for_line(&mut self, what: &str, wanted: impl Fn(&str) -> bool) -> String {
-        let deadline = Instant::now() + LIMIT_DEFAULT;
+        let deadline = Instant::now() + scaled(LIMIT_DEFAULT);
         loop {
             match self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(line) => {
@@ -262,7 +269,7 @@ impl BackgroundProcess {
     /// Closes stdin, waits for the exit, and returns the status and all output lines.
     pub fn close_stdin_and_wait(mut self) -> (ExitStatus, Vec<String>) {
         drop(self.stdin.take());
-        let deadline = Instant::now() + LIMIT_DEFAULT;
+        let deadline = Instant::now() + scaled(LIMIT_DEFAULT);
         loop {
             match self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(line) => self.seen.push(line),
@@ -286,19 +293,19 @@ impl Drop for BackgroundProcess {
 
 /// Polls `look` until it returns a value. Panics on a timeout.
 pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + LIMIT_DEFAULT;
+    let deadline = Instant::now() + scaled(LIMIT_DEFAULT);
     let mut interval = POLL_INTERVAL;
     loop {
         if let Some(answer) = look() {
             return answer;
         }
-        assert!(Instant::now() < deadline, "{what}: not within {} s", LIMIT_DEFAULT.as_secs());
+        assert!(Instant::now() < deadline, "{what}: not within {:?}", scaled(LIMIT_DEFAULT));
         std::thread::sleep(interval);
         interval = (interval * 2).min(POLL_INTERVAL_MAX);
     }
 }
 
-/// Selects a test's size or repetition count: returns `soak` in a long soak run (`make soak`), and
+/// Selects a test's size or repetition count: returns `soak` in the campaign `full-sizes`, and
 /// `quick` otherwise.
 pub fn quick_or_soak(quick: usize, soak: usize) -> usize {
     if std::env::var_os("JANUS_SOAK").is_some() { soak } else { quick }

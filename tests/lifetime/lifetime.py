@@ -13,7 +13,6 @@ from pathlib import Path
 
 import pairs
 import script
-from failures import KnownFailure, known_failures
 from generator import FEATURES
 from harness.programs import binary, location
 from operations import OPERATIONS
@@ -59,64 +58,54 @@ def finished_runs(state: Path) -> dict[int, Run]:
     return {int(it.parent.name.removeprefix("seed-")): Run.load(it.parent) for it in state.glob("seed-*/run.json")}
 
 
-def report(state: Path, known: list[KnownFailure]) -> bool:
+def report(state: Path) -> bool:
     runs = finished_runs(state)
     tried = sum((pairs.tried_by(it.played) for it in runs.values()), Counter())
     figures, details = pairs.describe(tried)
-    found: dict[str, set[int]] = {it.name: set() for it in known}
     new = []
-    for seed, run in sorted(runs.items()):
-        for number, (name, failure, steps) in enumerate(run.verdicts(known), start=1):
+    for _, run in sorted(runs.items()):
+        for number, (failure, steps) in enumerate(run.verdicts(), start=1):
             path = run.directory / f"failure-{number}.txt"
             script.save(path, steps, str(failure))
-            if name:
-                found[name].add(seed)
-            else:
-                new.append(f"NEW FAILURE after `{steps[-1]}`: {failure}\n  {path}")
+            new.append(f"FAILED after `{steps[-1]}`: {failure}\n  {path}")
     operations = sum(count for (kind, _, _), count in tried.items() if kind == "runs")
     lines = [f"{len(runs)} seeds, {operations} operations, {sum(it.seconds for it in runs.values()) / 60:.0f} minutes"]
-    lines += [f"known failure {name}: seeds {sorted(seeds)}" for name, seeds in found.items()] + new
+    lines += new
     (state / "report.txt").write_text("\n".join(lines + details) + "\n")
     print(*lines, *figures, f"{state / 'report.txt'} lists those pairs", sep="\n")
     return bool(runs) and not new
 
 
-def generate(state: Path, minutes: float, jobs: int, feature: str | None, known: list[KnownFailure]) -> bool:
+def generate(state: Path, wanted: range, minutes: float, jobs: int, feature: str | None) -> bool:
     """A seed that was interrupted runs again."""
     runs = finished_runs(state)
     tried = sum((pairs.tried_by(it.played) for it in runs.values()), Counter())
-    seeds, deadline = itertools.filterfalse(runs.__contains__, itertools.count(1)), time.monotonic() + 60 * minutes
+    seeds, deadline = itertools.filterfalse(runs.__contains__, wanted), time.monotonic() + 60 * minutes
 
     def work(_: int) -> None:
-        while time.monotonic() < deadline:
-            seed = next(seeds)
+        while time.monotonic() < deadline and (seed := next(seeds, None)):
             run = run_seed(state / f"seed-{seed}", seed, tried.copy(), feature)
             tried.update(pairs.tried_by(run.played))
-            names = [name or f"NEW {failure.check}" for name, failure, _ in run.verdicts(known)]
+            names = [it.failure.check for it in run.verdicts()]
             print(f"seed {seed}, {run.seconds:.0f} s: {', '.join(dict.fromkeys(names)) or 'passed'}", flush=True)
 
     with ThreadPoolExecutor(jobs) as pool:
         list(pool.map(work, range(jobs)))
-    return report(state, known)
+    return report(state)
 
 
-def replay(state: Path, paths: list[Path], jobs: int, known: list[KnownFailure]) -> bool:
-    """A script that is named after a known failure must show it. No script may show a new one, or skip a step."""
+def replay(state: Path, paths: list[Path], jobs: int) -> bool:
+    """No script may fail, or skip a step."""
     scripts = {path: load_script(path) for path in paths}
 
     def passes(path: Path) -> bool:
         run = run_script(state / f"script-{path.stem}", scripts[path])
-        verdicts = run.verdicts(known)
-        problems = [str(failure) for name, failure, _ in verdicts if name is None]
+        problems = [str(it.failure) for it in run.verdicts()]
         problems += [f"the cluster's state does not allow `{it.step}`" for it in run.played if it.is_skipped]
         failed = [it for it in run.played if it.states and not it.has_succeeded and not it.failures]
         problems += [f"`{it.step}` has failed without a mistake" for it in failed if "mistake" not in it.step.options]
-        if not verdicts or verdicts[-1].name != path.stem:
-            problems += [f"`{it}` was never played" for it in scripts[path][len(run.played) :]]
-        names = sorted({name for name, _, _ in verdicts if name})
-        if any(it.name == path.stem for it in known) and path.stem not in names:
-            problems.append("the known failure did not occur; if it is fixed, take it out of known-failures.txt")
-        outcome = "FAILED" if problems else f"fails as known ({', '.join(names)})" if names else "passed"
+        problems += [f"`{it}` was never played" for it in scripts[path][len(run.played) :]]
+        outcome = "FAILED" if problems else "passed"
         lines = [f"{path}: {outcome}, {run.seconds:.0f} s", *problems]
         print("\n  ".join(lines + (run.directory / "log").read_text().splitlines() * bool(problems)), flush=True)
         return not problems
@@ -127,11 +116,11 @@ def replay(state: Path, paths: list[Path], jobs: int, known: list[KnownFailure])
     return all(results)
 
 
-def shorten(state: Path, path: Path, minutes: float, known: list[KnownFailure]) -> bool:
-    """Keeps the script's last failure, and saves each improvement. A new failure never becomes a known one."""
+def shorten(state: Path, path: Path, minutes: float) -> bool:
+    """Keeps the script's last failure, and saves each improvement."""
     directory, short = state / f"shrink-{os.getpid()}", path.with_suffix(".short.txt")
     deadline = time.monotonic() + 60 * minutes
-    verdicts = run_script(directory, load_script(path)).verdicts(known)
+    verdicts = run_script(directory, load_script(path)).verdicts()
     if not verdicts:
         print(f"{path} does not fail")
         return False
@@ -145,10 +134,8 @@ def shorten(state: Path, path: Path, minutes: float, known: list[KnownFailure]) 
         return verdict.steps
 
     def attempt(candidate: list[Step]) -> list[Step] | None:
-        found = run_script(directory, candidate).verdicts(known) if time.monotonic() < deadline else []
-        return next(
-            (keep(it) for it in found if (it.name, it.failure.check) == (wanted.name, wanted.failure.check)), None
-        )
+        found = run_script(directory, candidate).verdicts() if time.monotonic() < deadline else []
+        return next((keep(it) for it in found if it.failure.check == wanted.failure.check), None)
 
     shrink(keep(wanted), attempt)
     return True
@@ -160,6 +147,8 @@ def main() -> bool:
     parser.add_argument("scripts", nargs="*", type=Path, help="for replay and shrink")
     parser.add_argument("--state", type=Path, required=True, help="the directory that keeps the runs")
     parser.add_argument("--minutes", type=float, default=60, help="no seed or attempt starts after this time")
+    parser.add_argument("--first", type=int, default=1, help="for generate: the first seed")
+    parser.add_argument("--count", type=int, default=1_000_000, help="for generate: at most this many seeds")
     parser.add_argument("--jobs", type=int, default=3, choices=range(1, JOBS_MAX + 1), help="how many run at once")
     parser.add_argument("--feature", choices=FEATURES, help="for generate: one of the two features of every seed")
     arguments = parser.parse_intermixed_args()
@@ -172,15 +161,15 @@ def main() -> bool:
         raise ValueError(f"{missing[0]} does not exist; UNDER_TEST must name a directory with the programs")
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: INTERRUPTED.set())
-    known = known_failures()
     match arguments.command:
         case "generate":
-            return generate(state, arguments.minutes, arguments.jobs, arguments.feature, known)
+            wanted = range(arguments.first, arguments.first + arguments.count)
+            return generate(state, wanted, arguments.minutes, arguments.jobs, arguments.feature)
         case "report":
-            return report(state, known)
+            return report(state)
         case "replay":
-            return replay(state, arguments.scripts, arguments.jobs, known)
-    return all([shorten(state, it, arguments.minutes, known) for it in arguments.scripts])
+            return replay(state, arguments.scripts, arguments.jobs)
+    return all([shorten(state, it, arguments.minutes) for it in arguments.scripts])
 
 
 if __name__ == "__main__":

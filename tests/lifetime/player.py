@@ -11,6 +11,7 @@ import runbooks  # noqa: F401
 from applications import Load
 from execution import Execution
 from failures import Failure, FatalFailure
+from harness import logs
 from operations import OPERATIONS
 from rules import judge
 from script import Step
@@ -60,6 +61,8 @@ def play_step(world: World, played: Played) -> None:
 def play(cluster: Step, source: Source, directory: Path, port: int, record: Callable[[Played], None]) -> None:
     """Calls `record` before and after each step, so that a step that never ends is known."""
     os.environ.pop("JANUS_BOOTSTRAP", None)
+    # Mistakes provoke errors.
+    logs.expect_errors("")
     world, start = World(directory, port, cluster.options), time.monotonic()
 
     def steps() -> Iterator[Step]:
@@ -81,6 +84,9 @@ def play(cluster: Step, source: Source, directory: Path, port: int, record: Call
             except Exception as error:
                 traceback.print_exc()
                 world.report("test-failed", f"{type(error).__name__}: {' '.join(str(error).split())[-600:]}")
+            if panics := logs.findings(logs.find(directory)):
+                world.failures.append(Failure("server-panicked", panics.splitlines()[0]))
+                is_fatal = True
             played.failures = world.failures
             print(*(f"    FAILED {it}\n" for it in played.failures), sep="", end="", flush=True)
             record(played)

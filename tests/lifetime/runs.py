@@ -21,8 +21,9 @@ from pathlib import Path
 from signal import SIGKILL
 from typing import NamedTuple
 
-from failures import Failure, KnownFailure
+from failures import Failure
 from generator import Generator
+from harness.waiting import TIMEOUT
 from pairs import Pair
 from player import Played, play
 from script import Step
@@ -30,7 +31,7 @@ from sites import Site
 
 ISOLATE = Path(__file__).parent.parent / "setup/isolate"
 # In seconds, for one step.
-STEP_TIMEOUT = 420
+STEP_TIMEOUT = 3.5 * TIMEOUT
 # Set by Ctrl-C. A run that ends afterwards is not kept.
 INTERRUPTED = threading.Event()
 JOBS_MAX = 7
@@ -41,8 +42,6 @@ for job in range(JOBS_MAX):
 
 
 class Verdict(NamedTuple):
-    # The name under which the failure is known.
-    name: str | None
     failure: Failure
     # The steps that led to it.
     steps: list[Step]
@@ -60,15 +59,11 @@ class Run:
     def has_failed(self) -> bool:
         return any(it.failures for it in self.played)
 
-    def verdicts(self, known: list[KnownFailure]) -> list[Verdict]:
+    def verdicts(self) -> list[Verdict]:
         verdicts = []
         for index, played in enumerate(self.played):
             before = Run(self.directory, self.played[: index + 1], 0)
-            # Only an operation has states, and only its command can fail.
-            effective = [it.step for it in before.played if it.has_succeeded or not (it.states or it.is_skipped)]
-            for failure in played.failures:
-                name = next((it.name for it in known if it.explains(failure, effective, played.step)), None)
-                verdicts.append(Verdict(name, failure, before.steps()))
+            verdicts += [Verdict(it, before.steps()) for it in played.failures]
         return verdicts
 
     @staticmethod

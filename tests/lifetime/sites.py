@@ -8,13 +8,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness import waiting
 from harness.local import LocalCluster
 from harness.programs import write_properties
 from harness.protocol import Connection
 from harness.waiting import within
 
 # In seconds. Only a failing step waits this long.
-TIMEOUT = 40
+TIMEOUT = waiting.TIMEOUT // 3
 PASSWORD = "lifetime-password"
 CONTROLLERS = (101, 102, 103)
 

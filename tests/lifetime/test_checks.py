@@ -1,14 +1,11 @@
 """Plants each kind of fault in what a client reads, and checks that the rules find it and nothing else."""
 
-import tempfile
 import unittest
 from collections import Counter
-from pathlib import Path
 
 import runbooks  # noqa: F401
 from applications import EVENTS, INVOICES, ORDERS, STOCK
 from clients import Contents
-from failures import Failure, known_failures
 from generator import Generator
 from notes import Fate, Fetched, Notes
 from rules import check_contents, unknown_commands
@@ -142,25 +139,6 @@ class RulesTest(unittest.TestCase):
 
 
 class ToolsTest(unittest.TestCase):
-    def test_a_known_failure_needs_its_symptom_and_its_steps_in_order(self):
-        with tempfile.TemporaryDirectory() as directory:
-            path = Path(directory, "known.txt")
-            path.write_text("failure name ^record-lost\n  after ^backup\n  after ^restore.*one-machine\n  until ^up\n")
-            [known] = known_failures(path)
-        steps = [Step("backup"), Step("wait"), Step.parse("restore: mistake=one-machine")]
-        lost, up = Failure("record-lost", ""), Step("up")
-        self.assertTrue(known.explains(lost, steps, steps[-1]))
-        self.assertTrue(known.explains(lost, [*steps, up], up))
-        self.assertFalse(known.explains(lost, [*steps, up], Step("end")))
-        self.assertFalse(known.explains(lost, steps[::-1], up))
-        self.assertFalse(known.explains(lost, steps[:2], up))
-        self.assertFalse(known.explains(Failure("lag-wrong", ""), steps, up))
-
-    def test_each_known_failure_has_a_script(self):
-        for known in known_failures():
-            scripts = [Path(__file__).parent / it / f"{known.name}.txt" for it in ("scripts", "scripts/slow")]
-            self.assertTrue(any(it.exists() for it in scripts), known.name)
-
     def test_shrinking_keeps_only_what_the_failure_needs(self):
         steps = [Step("cluster"), *(Step(f"step {it}", {"mistake": "repeated"}) for it in range(40))]
 

@@ -101,7 +101,7 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(cluster: &Cluster) 
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_offsets_survive_a_full_restart_and_are_deleted_with_their_group() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 2, &[]);

@@ -190,7 +190,7 @@ pub(crate) fn offsets_are_found_and_records_deleted(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_preferred_leaders_come_back_and_replicas_are_moved() {
     with_cluster(&["auto.leader.rebalance.enable=false"], |cluster| {
         cluster.create_topic("orders", 3, &[]);

@@ -79,7 +79,7 @@ pub(crate) fn the_python_example_prints_what_the_manual_shows(cluster: &Cluster)
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_the_go_example_prints_what_the_manual_shows() {
     with_cluster(&[], |cluster| {
         let go = Program::new("go")

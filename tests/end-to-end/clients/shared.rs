@@ -1,6 +1,6 @@
 //! Tests that need no special settings and inject no fault share a cluster.
 
-use tests::{Mode, cases, with_cluster, with_cluster_in, with_cluster_in_any_mode};
+use tests::{Mode, cases, with_cluster, with_cluster_in};
 
 use crate::clients::groups;
 use crate::clients::kafka_tools;
@@ -55,14 +55,14 @@ fn records_in_the_console() {
 
 #[test]
 fn java_topics_tool() {
-    with_cluster_in_any_mode(&[], |cluster| {
+    with_cluster(&[], |cluster| {
         cluster.run_cases(cases![kafka_tools::kafka_topics_creates_describes_alters_and_deletes]);
     });
 }
 
 #[test]
 fn java_operator_tools() {
-    with_cluster_in_any_mode(&[], |cluster| {
+    with_cluster(&[], |cluster| {
         cluster.run_cases(cases![
             kafka_tools::kafka_features_sees_fixed_levels,
             kafka_tools::kafka_configs_changes_log_levels,
@@ -73,7 +73,7 @@ fn java_operator_tools() {
 
 #[test]
 fn java_offsets_tools() {
-    with_cluster_in_any_mode(&[], |cluster| {
+    with_cluster(&[], |cluster| {
         cluster.run_cases(cases![
             kafka_tools::offsets_are_found_and_records_deleted,
             libraries::the_java_example_prints_what_the_manual_shows
@@ -82,9 +82,9 @@ fn java_offsets_tools() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_java_configs_tool() {
-    with_cluster_in_any_mode(&[], |cluster| {
+    with_cluster(&[], |cluster| {
         cluster.run_cases(cases![
             kafka_tools::kafka_configs_changes_topics_and_brokers_while_they_run
         ]);
@@ -92,9 +92,9 @@ fn soak_java_configs_tool() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_java_console_clients() {
-    with_cluster_in_any_mode(&[], |cluster| {
+    with_cluster(&[], |cluster| {
         cluster.run_cases(cases![
             kafka_tools::console_clients_and_kafka_consumer_groups_share_a_group
         ]);
@@ -103,7 +103,7 @@ fn soak_java_console_clients() {
 
 #[test]
 fn java_load_generators() {
-    with_cluster_in_any_mode(&[], |cluster| {
+    with_cluster(&[], |cluster| {
         cluster.run_cases(cases![
             kafka_tools::load_generators_run_and_log_directories_are_described,
             libraries::every_client_reads_what_every_client_compressed

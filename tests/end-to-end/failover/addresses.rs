@@ -175,7 +175,7 @@ impl MachinesWithoutDns<'_> {
 }
 
 #[test]
-#[ignore = "takes two minutes"]
+#[ignore = "slow"]
 fn soak_three_machines_change_all_addresses_and_switch_both_ways() {
     with_bare_machines(|machines| {
         let mut written = String::new();

@@ -1,6 +1,6 @@
 //! Measures how long writes stall (the *write gap*) over many faults of each kind.
 //!
-//! `make gaps` injects 20 faults of each kind; without `JANUS_FAULTS` there are only a few. The
+//! `make timings` injects a few faults of each kind, or as many as `JANUS_FAULTS` says. The
 //! timings depend on the machine, so they are only printed. The test asserts that no record is
 //! lost.
 
@@ -137,8 +137,8 @@ fn print_write_outages(clients: &str, report_of_load: &LoadReport) {
 }
 
 #[test]
-#[ignore = "make soak"]
-fn soak_faults_of_every_kind_one_after_the_other() {
+#[ignore = "timed"]
+fn timed_faults_of_every_kind_one_after_the_other() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         let runtime = Runtime::new().unwrap();
         let mut loads = runtime.block_on(Loads::start(cluster));

@@ -93,7 +93,7 @@ fn paused_servers_are_replaced_and_do_no_harm_when_they_resume() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_all_servers_are_restarted_one_by_one_under_load() {
     with_cluster(&[FULL_ENSEMBLE], |cluster| {
         let busy = |options| LoadOptions { rate: 5_000, ..options };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kafka::messages::MetadataRequest;
 use tests::{
     Cluster, FULL_ENSEMBLE, Mode, SHORT_TIMEOUTS, eventually, print_uncaptured, with_cluster,
-    with_cluster_in, with_cluster_in_any_mode,
+    with_cluster_in,
 };
 
 use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
@@ -35,7 +35,7 @@ fn control_plane_servers(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_leaders_keep_serving_during_a_control_plane_outage() {
     with_cluster(&[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         let report_of_load = under_load(cluster, |load| {
@@ -63,7 +63,7 @@ fn soak_leaders_keep_serving_during_a_control_plane_outage() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_servers_of_the_ensemble_die_one_after_the_other() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         let report_of_load = under_load(cluster, |load| {
@@ -105,7 +105,7 @@ fn a_broker_without_metadata_withholds_its_responses() {
 
 #[test]
 fn a_starting_broker_responds_only_once_it_is_unfenced() {
-    with_cluster_in_any_mode(&[SHORT_TIMEOUTS], |cluster| {
+    with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         cluster.create_topic("orders", 1, &[]);
         for broker in 1..=3 {
             cluster.janus_json(&format!("stop broker {broker}"));

@@ -148,8 +148,8 @@ fn a_command_without_the_separator_is_told_where_it_belongs() {
 }
 
 #[test]
-#[ignore = "make soak"]
-fn soak_the_proxy_passes_ten_thousand_records_per_second_on_half_a_core() {
+#[ignore = "timed"]
+fn timed_the_proxy_passes_ten_thousand_records_per_second_on_half_a_core() {
     let words = format!(
         "lost-response --repeats 1 --set application.topics=steady --set fault.at_s=30 -- {}",
         python_app_command("steady")

@@ -206,7 +206,7 @@ fn a_short_fault_does_not_end_a_longer_one_and_the_group_is_timed() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_retention_and_permitted_duplicates_are_no_failures() {
     let lab = LabDirectory::new();
     let retention = "--repeats 1 --set limits=none --set fault.at_s=5 --set load.topic.retention.ms=3000 \
@@ -246,7 +246,7 @@ fn a_sweep_applies_each_value_and_the_page_shows_the_real_topic() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_no_fault_that_misses_its_target_passes() {
     let next = "broker $(({id} % 3 + 1))";
     let on_next = |verb: &str| format!("JANUS {verb} {next}");
@@ -295,7 +295,7 @@ fn soak_no_fault_that_misses_its_target_passes() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_start_command_that_wipes_data_never_passes() {
     let wipe =
         "find outside/broker-{id} -path '*/lab-*' -name '0*' -delete; JANUS start broker {id}";
@@ -321,7 +321,7 @@ fn soak_a_start_command_that_wipes_data_never_passes() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_correct_cluster_file_passes_and_the_printed_command_reproduces_a_failure() {
     let lab = LabDirectory::new();
     let name = ("name", "Kafka <staging> <img src=x onerror=window.hit=1>");
@@ -375,7 +375,7 @@ fn soak_a_correct_cluster_file_passes_and_the_printed_command_reproduces_a_failu
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_real_loss_fails_and_a_single_broker_passes() {
     let lab = LabDirectory::new();
     lab.run(&lab.write_experiment("unplug = 'brokers'", ""), "unplugged", "")
@@ -395,7 +395,7 @@ fn soak_real_loss_fails_and_a_single_broker_passes() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_only_a_short_session_turns_stalls_into_failovers() {
     let words = "--repeats 1 --sweep cluster.session_timeout_ms=1000,8000";
     let ran = LabDirectory::new().run(Path::new("session-timeout"), "out", words);

@@ -162,9 +162,9 @@ fn an_interrupted_run_leaves_an_existing_cluster_healthy() {
     });
 }
 
-/// Runs only the first fault experiment of `make campaigns`, because the full set takes hours.
+/// Runs only the first fault experiment of `janus lab run campaigns`, because the full set takes hours.
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_campaigns_keep_a_table_of_what_has_passed_so_far() {
     let folder = tempfile::tempdir().unwrap();
     let out = folder.path().join("out");
@@ -241,12 +241,12 @@ const MISTAKES: [(&str, &str, &str); 4] = [
 const MISTAKE_RUNS: u32 = 10;
 
 #[test]
-#[ignore = "it may take half an hour: `make mutants` runs it"]
+#[ignore = "needs the mutant servers"]
 fn a_cluster_that_is_wrong_on_purpose_fails_and_the_record_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let built = PathBuf::from(std::env::var_os("JANUS_BIN_DIR").unwrap());
     let link = |from: &str, to: &str| {
-        assert!(built.join(from).exists(), "run: make mutants");
+        assert!(built.join(from).exists(), "run: make run NAME=mutant-servers");
         symlink(built.join(from), folder.path().join(to)).unwrap();
     };
     link("mutant-broker", "janus-broker");

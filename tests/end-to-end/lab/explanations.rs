@@ -66,14 +66,14 @@ fn check_random_pairs(mode: Mode) {
 }
 
 #[test]
-#[ignore = "make soak"]
-fn soak_random_pairs_of_faults_are_explained_with_raft() {
+#[ignore = "timed"]
+fn timed_random_pairs_of_faults_are_explained_with_raft() {
     check_random_pairs(Mode::Raft);
 }
 
 #[test]
-#[ignore = "make soak"]
-fn soak_random_pairs_of_faults_are_explained_with_zookeeper() {
+#[ignore = "timed"]
+fn timed_random_pairs_of_faults_are_explained_with_zookeeper() {
     check_random_pairs(Mode::ZooKeeper);
 }
 
@@ -100,7 +100,7 @@ fn check_halving(mode: Mode, setting: &str, value: u32, experiment: &str) {
 macro_rules! halving {
     ($($name:ident: $mode:ident, $setting:literal, $value:literal, $settings:literal, $faults:expr;)+) => {$(
         #[test]
-        #[ignore = "make soak"]
+        #[ignore = "timed"]
         fn $name() {
             check_halving(Mode::$mode, $setting, $value, &format!("{}\n{}", $settings, $faults));
         }
@@ -108,29 +108,29 @@ macro_rules! halving {
 }
 
 halving! {
-    soak_halving_the_broker_session: Raft, "broker.session.timeout.ms", 4000,
+    timed_halving_the_broker_session: Raft, "broker.session.timeout.ms", 4000,
         "repeats = 1\ncluster.set = { 'broker.session.timeout.ms' = VALUE }", fault("pause = 'leader 0'", 6);
-    soak_halving_the_session_of_a_brokers_znode: ZooKeeper, "zookeeper.session.timeout.ms", 4000,
+    timed_halving_the_session_of_a_brokers_znode: ZooKeeper, "zookeeper.session.timeout.ms", 4000,
         "repeats = 1\ncluster.set = { 'zookeeper.session.timeout.ms' = VALUE, 'broker.session.timeout.ms' = 9000 }\n\
          load.client = { 'socket.timeout.ms' = 1000 }", fault("pause = 'leader 0'", 7);
-    soak_halving_the_session_of_the_controllers_znode: ZooKeeper, "zookeeper.session.timeout.ms", 4000,
+    timed_halving_the_session_of_the_controllers_znode: ZooKeeper, "zookeeper.session.timeout.ms", 4000,
         "repeats = 1\nmeasure = 'admin'\ncluster.set = { 'zookeeper.session.timeout.ms' = VALUE }", fault("pause = 'controller active'", 7);
-    soak_halving_the_election_timeout: Raft, "controller.quorum.election.timeout.ms", 3000,
+    timed_halving_the_election_timeout: Raft, "controller.quorum.election.timeout.ms", 3000,
         "repeats = 1\nmeasure = 'admin'\ncluster.set = { 'controller.quorum.election.timeout.ms' = VALUE }", fault("pause = 'controller active'", 7);
-    soak_halving_the_heartbeat_interval: Raft, "broker.heartbeat.interval.ms", 4000,
+    timed_halving_the_heartbeat_interval: Raft, "broker.heartbeat.interval.ms", 4000,
         "repeats = 3\nmeasure = 'admin'\ncluster.set = { 'broker.heartbeat.interval.ms' = VALUE, 'broker.session.timeout.ms' = 18000 }",
         fault("pause = 'controller active'", 9);
-    soak_halving_the_sync_limit: ZooKeeper, "syncLimit", 8,
+    timed_halving_the_sync_limit: ZooKeeper, "syncLimit", 8,
         "repeats = 1\nmeasure = 'admin'\ncluster.zookeeper_sync_limit = VALUE\ncluster.session_timeout_ms = 6000", fault("pause = 'quorum leader'", 9);
-    soak_halving_the_lag_time: Raft, "replica.lag.time.max.ms", 2400,
+    timed_halving_the_lag_time: Raft, "replica.lag.time.max.ms", 2400,
         "repeats = 1\ncluster.set = { 'replica.lag.time.max.ms' = VALUE, 'broker.session.timeout.ms' = 9000 }", fault("cut = 'broker 1'\nfrom = 'broker 2'", 6);
-    soak_halving_the_session_of_a_silent_follower: Raft, "broker.session.timeout.ms", 4000,
+    timed_halving_the_session_of_a_silent_follower: Raft, "broker.session.timeout.ms", 4000,
         "repeats = 1\ncluster.set = { 'broker.session.timeout.ms' = VALUE }", fault("cut = 'broker 1'\nfrom = 'broker 2'", 8);
-    soak_halving_the_request_timeout: Raft, "socket.timeout.ms", 10000,
+    timed_halving_the_request_timeout: Raft, "socket.timeout.ms", 10000,
         "repeats = 1\nload.client = { 'socket.timeout.ms' = VALUE, 'topic.metadata.refresh.interval.ms' = 300000 }", fault("pause = 'leader 0'", 14);
-    soak_halving_the_backoff: Raft, "retry.backoff.ms", 8000,
+    timed_halving_the_backoff: Raft, "retry.backoff.ms", 8000,
         "repeats = 1\nload.producer = { 'retry.backoff.ms' = VALUE, 'retry.backoff.max.ms' = 8000 }", fault("pause = 'leader 0'", 15);
-    soak_halving_the_longest_backoff: Raft, "retry.backoff.max.ms", 8000,
+    timed_halving_the_longest_backoff: Raft, "retry.backoff.max.ms", 8000,
         "repeats = 1\nload.producer = { 'retry.backoff.ms' = 9000, 'retry.backoff.max.ms' = VALUE }", fault("pause = 'leader 0'", 15);
 }
 
@@ -196,7 +196,7 @@ fn check_against_lab(mode: Mode, action: &str, target: &str) {
 macro_rules! against_lab {
     ($($name:ident: $action:literal, $target:literal;)+) => {$(
         #[test]
-        #[ignore = "make soak"]
+        #[ignore = "timed"]
         fn $name() {
             Mode::ALL.into_iter().for_each(|mode| check_against_lab(mode, $action, $target));
         }
@@ -204,12 +204,12 @@ macro_rules! against_lab {
 }
 
 against_lab! {
-    soak_explain_agrees_on_a_killed_leader: "kill", "leader 0";
-    soak_explain_agrees_on_a_paused_leader: "pause", "leader 0";
-    soak_explain_agrees_on_an_isolated_leader: "cut", "leader 0";
-    soak_explain_agrees_on_a_killed_controller: "kill", "controller active";
-    soak_explain_agrees_on_a_paused_controller: "pause", "controller active";
-    soak_explain_agrees_on_an_isolated_controller: "cut", "controller active";
+    timed_explain_agrees_on_a_killed_leader: "kill", "leader 0";
+    timed_explain_agrees_on_a_paused_leader: "pause", "leader 0";
+    timed_explain_agrees_on_an_isolated_leader: "cut", "leader 0";
+    timed_explain_agrees_on_a_killed_controller: "kill", "controller active";
+    timed_explain_agrees_on_a_paused_controller: "pause", "controller active";
+    timed_explain_agrees_on_an_isolated_controller: "cut", "controller active";
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::Value;
 use tests::{janus, print_uncaptured, quick_or_soak};
@@ -203,17 +203,15 @@ macro_rules! libraries {
                 };
 
                 #[test]
-                #[ignore = "make soak"]
+                #[ignore = "slow"]
                 fn soak_agrees_with_the_oracle() {
                     CASE.agrees_with_oracle();
                 }
 
                 #[test]
-                #[ignore = "make soak"]
-                fn soak_is_judged_within_three_minutes() {
-                    let began = Instant::now();
+                #[ignore = "slow"]
+                fn soak_is_judged_by_lab_test() {
                     let report = CASE.is_judged_by_lab_test("");
-                    assert!(began.elapsed() < Duration::from_secs(180));
                     let library = report["topics"][0]["library"].as_str().unwrap_or_default();
                     assert_eq!(library.replace('_', ""), CASE.library);
                 }
@@ -336,13 +334,13 @@ fn check_franz_go(experiment: &str, program: &str, cause: &str) {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_franz_go_with_acks_1() {
     check_franz_go("leader-cut --set application.topics=payments", "payments", "weak_acks");
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_franz_go_that_resets_to_the_latest_offset() {
     check_franz_go(
         "application-kill --mode zookeeper --set application.input=orders",

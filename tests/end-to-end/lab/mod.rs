@@ -6,6 +6,7 @@ mod experiments;
 mod explanations;
 mod libraries;
 mod oracle;
+mod panics;
 mod ports;
 mod replay;
 mod site_loss;

@@ -94,7 +94,7 @@ fn check_panel(browser: &Browser, panel: &str) {
 }
 
 #[test]
-#[ignore = "takes two minutes"]
+#[ignore = "slow"]
 fn soak_the_console_lists_all_of_twenty_short_outages() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 3, &[]);

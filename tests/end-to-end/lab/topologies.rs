@@ -43,8 +43,8 @@ fn link_latency_delays_writes_and_a_latency_limit_fails_the_run() {
 }
 
 #[test]
-#[ignore = "make soak"]
-fn soak_every_link_of_every_system_has_its_configured_latency() {
+#[ignore = "timed"]
+fn timed_every_link_of_every_system_has_its_configured_latency() {
     for run in run_lab_expecting("pass", &format!("region-cut {ALL_SYSTEMS}"), &[]).0 {
         let links = run["latency"]["links"].as_array().unwrap();
         let ms = |link: &Value, field: &str| link[field].as_f64().unwrap();
@@ -59,13 +59,13 @@ fn soak_every_link_of_every_system_has_its_configured_latency() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_every_system_reads_a_skewed_clock_and_loses_nothing() {
     assert_eq!(run_lab_expecting("pass", &format!("clock-skew {ALL_SYSTEMS}"), &[]).0.len(), 4);
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_leader_kill_during_a_bucket_outage_loses_nothing() {
     let runs = run_lab_expecting("pass", "bucket-outage --repeats 1 --mode both", &[]).0;
     assert_eq!(runs.len(), 2);

@@ -123,7 +123,7 @@ fn fail_over_and_reverse<'a>(
     (reversed, copier)
 }
 
-/// There are three round trips under `make soak`.
+/// There are three round trips in the campaign `full-sizes`.
 #[test]
 fn round_trips_end_with_equal_logs_and_copy_only_what_differs() {
     let aborts_soon = "transaction.abort.timed.out.transaction.cleanup.interval.ms=500";
@@ -228,7 +228,7 @@ fn committed_state(cluster: &Cluster) -> BTreeMap<String, String> {
 
 /// Each round kills a broker on each side and the copier at once.
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_logs_stay_equal_through_kills_on_both_sides_and_mode_switches() {
     let settings = ["log.cleaner.backoff.ms=100", "min.insync.replicas=2"];
     with_sites(&settings, &settings, |mirror| {

@@ -11,10 +11,7 @@ use kafka::messages::FetchRequest;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
 use records::BatchHeader;
 use serde_json::Value;
-use tests::{
-    BackgroundProcess, Cluster, Mode, Program, eventually, with_cluster, with_cluster_in,
-    with_cluster_in_any_mode,
-};
+use tests::{BackgroundProcess, Cluster, Mode, Program, eventually, with_cluster, with_cluster_in};
 
 use crate::support::wire;
 
@@ -40,7 +37,7 @@ pub(super) fn with_sites(source: &[&str], target: &[&str], test: impl Fn(Mirror<
 
 /// Like [`with_sites`] with two [`SMALL`] clusters, for a test that does not depend on the mode.
 pub(super) fn with_small_sites(test: impl Fn(Mirror<'_>)) {
-    with_cluster_in_any_mode(&SMALL, |target| {
+    with_cluster(&SMALL, |target| {
         with_cluster_in(Mode::Raft, &SMALL, |source| test(Mirror { name: "m", source, target }));
     });
 }

@@ -35,7 +35,7 @@ fn user_topic_names(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_cluster_recovers_from_a_lost_store_and_ignores_it_when_it_returns() {
     with_cluster(&[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         cluster.create_topic("before", 3, &["retention.ms=86400000"]);
@@ -121,7 +121,7 @@ fn soak_a_cluster_recovers_from_a_lost_store_and_ignores_it_when_it_returns() {
 /// ZooKeeper can restart empty, for example if its volumes are not persistent. Controllers must not
 /// treat that as a new cluster, because continuing with empty metadata would delete every log.
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS, FULL_ENSEMBLE], |cluster| {
         cluster.allow_logged_error("metadata store rejected");

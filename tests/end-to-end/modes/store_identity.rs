@@ -108,7 +108,7 @@ fn an_empty_store_is_rejected_and_recovered_from_restarted_brokers() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_an_empty_store_is_rejected_in_every_mode() {
     with_cluster(&[], check_recovery_from_lost_store);
 }
@@ -168,7 +168,7 @@ fn replace_with_copy(from: &Path, to: &Path) {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_restored_backup_serves_only_after_a_recovery() {
     let restore = |cluster: &Cluster| {
         let store = if cluster.mode == Mode::Raft { CONTROLLERS } else { &["zookeeper 1"] };
@@ -193,7 +193,7 @@ fn soak_a_restored_backup_serves_only_after_a_recovery() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_store_with_edited_znodes_is_rejected() {
     let edit = |cluster: &Cluster| {
         create_and_fill_topic(cluster, "orders");

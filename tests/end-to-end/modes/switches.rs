@@ -1,6 +1,6 @@
 //! Switches between ZooKeeper and raft mode under heavy load, and while servers are killed.
 //!
-//! `make switches` runs 20 switches; without `JANUS_SWITCHES` there are only a few. Every test is
+//! `make run NAME=switches` runs 20 switches; without `JANUS_SWITCHES` there are only a few. Every test is
 //! started in each mode, so both directions are covered.
 
 use std::collections::BTreeSet;
@@ -235,10 +235,12 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_switch_survives_the_death_of_any_server() {
     let folder = tempfile::tempdir().unwrap();
-    let run = format!("lab run switch-kills --mode raft --repeats {DEATHS} -o json --out");
+    let run = format!(
+        "lab run switch-kills --mode raft --repeats {DEATHS} --set limits=none -o json --out"
+    );
     let run = janus(&run).argument(folder.path().join("out")).timeout(Duration::from_secs(600));
     let document: Value = serde_json::from_str(&run.run_successfully()).unwrap();
     assert_eq!(document["verdict"], "pass", "{document:#}");

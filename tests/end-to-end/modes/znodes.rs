@@ -139,7 +139,7 @@ fn zookeeper_connect(cluster: &Cluster) -> String {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_the_znodes_match_those_of_apache_kafka() {
     with_cluster_in(Mode::ZooKeeper, &[], |cluster| {
         let (kafka, janus) = thread::scope(|scope| {

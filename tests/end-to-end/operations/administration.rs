@@ -130,7 +130,7 @@ fn voters(cluster: &Cluster) -> Vec<(i64, String)> {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_random_commands_keep_the_quorum_and_the_minimum_isr() {
     with_cluster(&["--brokers 5"], |cluster| {
         cluster.create_topic("orders", 4, &["min.insync.replicas=2"]);

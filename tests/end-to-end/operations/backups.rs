@@ -120,7 +120,7 @@ fn a_cluster_is_restored_from_parts_of_different_ages() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_restore_ends_in_the_mode_that_the_cluster_had_switched_to() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         cluster.create_topic("orders", 1, &[]);
@@ -146,7 +146,7 @@ fn soak_a_restore_ends_in_the_mode_that_the_cluster_had_switched_to() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_restored_controllers_reject_the_ensemble_of_the_lost_cluster() {
     with_cluster_in(Mode::ZooKeeper, &[SHORT_TIMEOUTS], |cluster| {
         cluster.allow_logged_error("metadata store rejected");
@@ -170,7 +170,7 @@ fn soak_restored_controllers_reject_the_ensemble_of_the_lost_cluster() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_cluster_is_restored_without_one_of_its_machines() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         cluster.create_topic("orders", 1, &[]);
@@ -220,7 +220,7 @@ fn peak_memory(program: Program) -> u64 {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_an_interrupted_backup_spoils_no_earlier_one_and_memory_is_constant() {
     with_cluster(&[SHORT_TIMEOUTS], |cluster| {
         cluster.create_topic("orders", 1, &[]);

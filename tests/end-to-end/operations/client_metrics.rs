@@ -4,7 +4,7 @@ use std::net::TcpStream;
 
 use kafka::ErrorCode;
 use kafka::messages::{GetTelemetrySubscriptionsRequest, PushTelemetryRequest};
-use tests::{Browser, Cluster, eventually, with_cluster_in_any_mode};
+use tests::{Browser, Cluster, eventually, with_cluster};
 
 use super::metrics::all_samples;
 use crate::support::wire::call;
@@ -27,42 +27,39 @@ fn wait_for_series(cluster: &Cluster, parts: &[&str], at_least: f64) {
 
 #[test]
 fn a_subscription_yields_the_series_of_java_and_librdkafka() {
-    with_cluster_in_any_mode(
-        &["--brokers 1 --controllers 1", "telemetry.max.bytes=50000"],
-        |cluster| {
-            cluster.janus_json("topics create orders --partitions 1");
-            let invalid = subscribe(cluster, "wrong", "match=[host=a]").run();
-            assert!(invalid.to_string().contains("is not SELECTOR=PATTERN"), "{invalid}");
-            let config =
-                "metrics=org.apache.kafka.producer.,interval.ms=300,match=[client_id=(?!other).*]";
-            subscribe(cluster, "producers", config).run_successfully();
-            cluster.wait_for_metadata();
+    with_cluster(&["--brokers 1 --controllers 1", "telemetry.max.bytes=50000"], |cluster| {
+        cluster.janus_json("topics create orders --partitions 1");
+        let invalid = subscribe(cluster, "wrong", "match=[host=a]").run();
+        assert!(invalid.to_string().contains("is not SELECTOR=PATTERN"), "{invalid}");
+        let config =
+            "metrics=org.apache.kafka.producer.,interval.ms=300,match=[client_id=(?!other).*]";
+        subscribe(cluster, "producers", config).run_successfully();
+        cluster.wait_for_metadata();
 
-            let java = |id: &str| {
-                let words = format!("--topic orders --command-property client.id={id}");
-                let mut producer = cluster.kafka_tool("kafka-console-producer", &words).start();
-                producer.write_stdin(b"a\nb\n");
-                producer
-            };
-            let _producers = [java("other"), java(MARKUP)];
-            let _librdkafka = cluster.python("idle_producer.py", "orders shop").start();
-            let sent = "clients_org_apache_kafka_producer_record_send_total{";
-            wait_for_series(cluster, &[sent, r#"client_id="<img/src=x>\"""#], 2.0);
-            let connections = "clients_org_apache_kafka_producer_connection_creation_total{";
-            wait_for_series(cluster, &[connections, r#"client_id="shop""#], 1.0);
-            let samples = all_samples(cluster);
-            assert!(samples.contains(&("janus_client_metrics_instances".into(), 2.0)));
+        let java = |id: &str| {
+            let words = format!("--topic orders --command-property client.id={id}");
+            let mut producer = cluster.kafka_tool("kafka-console-producer", &words).start();
+            producer.write_stdin(b"a\nb\n");
+            producer
+        };
+        let _producers = [java("other"), java(MARKUP)];
+        let _librdkafka = cluster.python("idle_producer.py", "orders shop").start();
+        let sent = "clients_org_apache_kafka_producer_record_send_total{";
+        wait_for_series(cluster, &[sent, r#"client_id="<img/src=x>\"""#], 2.0);
+        let connections = "clients_org_apache_kafka_producer_connection_creation_total{";
+        wait_for_series(cluster, &[connections, r#"client_id="shop""#], 1.0);
+        let samples = all_samples(cluster);
+        assert!(samples.contains(&("janus_client_metrics_instances".into(), 2.0)));
 
-            let (_console, url) = start_console_with_args(cluster, "--port 0");
-            let browser = Browser::open(&format!("{url}#clients"));
-            wait_for_row(&browser, &["shop", "1"]);
-            wait_for_row(&browser, &[MARKUP, "1"]);
-            browser.click("#list tbody a");
-            browser.wait_for("the client", &js_page_contains(&format!("Client {MARKUP}")));
-            wait_for_row(&browser, &[sent.trim_end_matches('{'), "2"]);
-            assert_bad_pushes_get_kafka_s_errors(cluster);
-        },
-    );
+        let (_console, url) = start_console_with_args(cluster, "--port 0");
+        let browser = Browser::open(&format!("{url}#clients"));
+        wait_for_row(&browser, &["shop", "1"]);
+        wait_for_row(&browser, &[MARKUP, "1"]);
+        browser.click("#list tbody a");
+        browser.wait_for("the client", &js_page_contains(&format!("Client {MARKUP}")));
+        wait_for_row(&browser, &[sent.trim_end_matches('{'), "2"]);
+        assert_bad_pushes_get_kafka_s_errors(cluster);
+    });
 }
 
 fn assert_bad_pushes_get_kafka_s_errors(cluster: &Cluster) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tests::{Cluster, eventually, with_cluster, with_cluster_in_any_mode};
+use tests::{Cluster, eventually, with_cluster};
 
 /// The numbers of in-sync replicas that the topic's partitions have.
 pub(crate) fn isr_sizes(cluster: &Cluster, topic: &str) -> BTreeSet<usize> {
@@ -79,7 +79,7 @@ fn topics_gain_replicas_and_a_higher_minimum_as_brokers_join() {
 
 #[test]
 fn the_highest_minimum_in_any_file_applies_unless_a_user_sets_one() {
-    with_cluster_in_any_mode(&["--brokers 2"], |cluster| {
+    with_cluster(&["--brokers 2"], |cluster| {
         cluster.janus_json("topics create orders");
         wait_for_min_isr(cluster, "orders", "1");
         let standby = if cluster.wait_for_active_controller() == 101 { 102 } else { 101 };

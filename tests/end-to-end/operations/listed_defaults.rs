@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use serde_json::Value;
-use tests::{Cluster, with_cluster_in_any_mode};
+use tests::{Cluster, with_cluster};
 
 /// The keys of the tables between two headings whose default is a value, with that value.
 fn listed_defaults(from: &str, to: &str) -> BTreeMap<String, String> {
@@ -36,7 +36,7 @@ fn assert_uses(cluster: &Cluster, resource: &str, listed: &BTreeMap<String, Stri
 
 #[test]
 fn an_unset_key_has_its_listed_default() {
-    with_cluster_in_any_mode(&["--brokers 1 --controllers 1"], |cluster| {
+    with_cluster(&["--brokers 1 --controllers 1"], |cluster| {
         cluster.janus_json("topics create orders");
         assert_uses(cluster, "broker 1", &listed_defaults("\n## Server", "\n## Topics"));
         assert_uses(cluster, "topic orders", &listed_defaults("\n## Topics", "\n## Group res"));

@@ -27,7 +27,7 @@ const ANOTHER: &str = "a standby's machine";
 const ENSEMBLE_LEADER: &str = "the ensemble leader's machine";
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_partitioned_machine_fails_over_and_rejoins() {
     with_machines(|machines| {
         assert_systemd_accepts_the_units(machines);
@@ -58,7 +58,7 @@ fn soak_a_partitioned_machine_fails_over_and_rejoins() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_write() {
     with_machines(|machines| {
         machines.wait_until_in_sync();
@@ -107,7 +107,7 @@ fn soak_brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_writ
 }
 
 #[test]
-#[ignore = "takes two minutes"]
+#[ignore = "slow"]
 fn soak_a_secured_deployment_is_rolled_switched_and_resized_under_load() {
     with_secured_machines(|machines| {
         let janus = |words: &str| machines.janus(words).run_successfully();

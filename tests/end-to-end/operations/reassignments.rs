@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use serde_json::json;
-use tests::{Cluster, eventually, print_uncaptured, with_cluster, with_cluster_in_any_mode};
+use tests::{Cluster, eventually, print_uncaptured, with_cluster};
 
 fn fill_partition(cluster: &Cluster, topic: &str, partition: usize, kilobytes: usize) {
     let mut state = partition as u64 + 1;
@@ -45,7 +45,7 @@ fn has_throttles(cluster: &Cluster) -> bool {
 
 #[test]
 fn a_throttled_move_can_be_cancelled_or_resumed_and_leaves_no_throttle() {
-    with_cluster_in_any_mode(&[], |cluster| {
+    with_cluster(&[], |cluster| {
         cluster.janus_json("topics create orders --partitions 2 --replication-factor 1");
         cluster.janus_json("topics move orders --to 1");
         (0..2).for_each(|partition| fill_partition(cluster, "orders", partition, 3000));
@@ -101,7 +101,7 @@ fn a_throttled_move_can_be_cancelled_or_resumed_and_leaves_no_throttle() {
 
 #[test]
 fn a_cordoned_broker_gets_no_replicas_and_a_new_one_gets_its_share_of_bytes() {
-    with_cluster_in_any_mode(&[], |cluster| {
+    with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 12, &[]);
         (0..12).for_each(|partition| {
             fill_partition(cluster, "orders", partition, 50 * (partition + 1))
@@ -131,7 +131,7 @@ fn a_cordoned_broker_gets_no_replicas_and_a_new_one_gets_its_share_of_bytes() {
 
 #[test]
 fn a_cluster_starts_while_cordons_leave_too_few_brokers_for_a_topic() {
-    with_cluster_in_any_mode(&[], |cluster| {
+    with_cluster(&[], |cluster| {
         cluster.janus_json("brokers cordon 3");
         cluster.janus("down").run_successfully();
         cluster.janus("up --detach").run_successfully();
@@ -140,7 +140,7 @@ fn a_cluster_starts_while_cordons_leave_too_few_brokers_for_a_topic() {
 
 #[test]
 fn balancing_counts_the_rack_of_a_broker_that_is_cordoned_or_down() {
-    with_cluster_in_any_mode(&["--brokers 4"], |cluster| {
+    with_cluster(&["--brokers 4"], |cluster| {
         for (id, rack) in (1..).zip(["a", "b", "c", "c"]) {
             let path = cluster.data_dir().join(format!("broker-{id}/server.properties"));
             let text = std::fs::read_to_string(&path).unwrap();
@@ -161,8 +161,8 @@ fn balancing_counts_the_rack_of_a_broker_that_is_cordoned_or_down() {
 }
 
 #[test]
-#[ignore = "measures a rate"]
-fn soak_each_throttle_keeps_a_move_within_15_percent_of_its_rate() {
+#[ignore = "timed"]
+fn timed_each_throttle_keeps_a_move_within_15_percent_of_its_rate() {
     const RATE: f64 = 8e6;
     with_cluster(&[], |cluster| {
         cluster.janus_json("topics create orders --partitions 8 --replication-factor 1");

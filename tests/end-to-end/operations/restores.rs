@@ -6,9 +6,7 @@ use std::path::PathBuf;
 use admin_client::Bootstrap;
 use lab::load::LoadOptions;
 use serde_json::Value;
-use tests::{
-    Cluster, Program, SHORT_TIMEOUTS, binaries, eventually, with_cluster, with_cluster_in_any_mode,
-};
+use tests::{Cluster, Program, SHORT_TIMEOUTS, binaries, eventually, with_cluster};
 
 use super::backups::{
     MACHINES, back_up, backup_dir, consume, lose_ensemble, lose_servers, on_machine, produce,
@@ -70,7 +68,7 @@ fn has_condition(cluster: &Cluster, name: &str) -> bool {
 
 #[test]
 fn a_deleted_transactional_topic_returns_while_another_is_written_to() {
-    with_cluster_in_any_mode(&settings(&["default.replication.factor=3"]), |cluster| {
+    with_cluster(&settings(&["default.replication.factor=3"]), |cluster| {
         cluster.janus_json(
             "topics create orders --partitions 3 --replication-factor 2 --config max.message.bytes=70000 \
              --config min.insync.replicas=1",
@@ -114,7 +112,7 @@ fn a_deleted_transactional_topic_returns_while_another_is_written_to() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_an_interrupted_restore_of_a_topic_continues_across_a_failover() {
     with_cluster(&settings(&[]), |cluster| {
         cluster.create_topic("orders", 1, &[]);
@@ -151,7 +149,7 @@ fn restore_broker(cluster: &Cluster, lost: i64) {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_restored_logs_that_name_no_history_win_no_election() {
     with_cluster(&settings(&[]), |cluster| {
         cluster.create_topic("orders", 1, &[]);
@@ -169,7 +167,7 @@ fn soak_restored_logs_that_name_no_history_win_no_election() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_restored_brokers_change_nothing_in_the_cluster_that_kept_running() {
     with_cluster(&settings(&[]), |cluster| {
         cluster.allow_logged_error("metadata store rejected");
@@ -213,7 +211,7 @@ fn create_scratch_on_broker_3(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_damaged_backup_restores_what_is_intact() {
     with_cluster(&settings(&[]), |cluster| {
         cluster.create_topic("orders", 1, &[]);
@@ -248,7 +246,7 @@ fn soak_a_damaged_backup_restores_what_is_intact() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_the_last_copy_of_an_offline_partition_outlives_the_later_runs() {
     with_cluster(&settings(&[]), |cluster| {
         cluster.allow_logged_error("scratch-0");
@@ -275,7 +273,7 @@ fn soak_the_last_copy_of_an_offline_partition_outlives_the_later_runs() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_the_backup_keeps_the_records_whose_loss_was_accepted() {
     with_cluster(&settings(&[]), |cluster| {
         cluster.allow_logged_error("scratch-0");
@@ -297,7 +295,7 @@ fn soak_the_backup_keeps_the_records_whose_loss_was_accepted() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_an_old_backup_keeps_its_records_and_offsets_until_the_operator_agrees() {
     let checks = ["log.retention.check.interval.ms=200", "offsets.retention.check.interval.ms=200"];
     let more = [checks[0], checks[1], "offsets.retention.minutes=1"];
@@ -350,7 +348,7 @@ fn soak_an_old_backup_keeps_its_records_and_offsets_until_the_operator_agrees() 
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_write_that_fails_only_at_its_close_fails_the_run_and_deletes_nothing() {
     with_cluster(&settings(&[]), |cluster| {
         cluster.create_topic("orders", 1, &[]);
@@ -379,7 +377,7 @@ fn soak_a_write_that_fails_only_at_its_close_fails_the_run_and_deletes_nothing()
 
 #[test]
 fn a_backup_is_overdue_until_a_run_reaches_its_destination() {
-    with_cluster_in_any_mode(&settings(&["janus.backup.max.age.ms=3600000"]), |cluster| {
+    with_cluster(&settings(&["janus.backup.max.age.ms=3600000"]), |cluster| {
         let error = on_machine(cluster, 1, "backup --no-create --to").run().expect_failure(1);
         assert!(error.contains("not mounted") && !backup_dir(cluster).exists(), "{error}");
         assert!(back_up(cluster, 1)["warnings"][0].as_str().unwrap().contains("--no-create"));

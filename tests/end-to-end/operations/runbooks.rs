@@ -417,7 +417,7 @@ fn lockout_runbook_works() {
 /// then show that earlier recoveries happened and that a newer topic exists. The last round
 /// recovers without any export.
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_repeated_recoveries_from_one_export() {
     with_cluster_in(Mode::Raft, &[SHORT_TIMEOUTS], |cluster| {
         set_up_orders_topic(cluster);

@@ -277,7 +277,7 @@ fn validation_of_compressed_records_can_be_disabled() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_apache_kafka_rejects_the_same_batches() {
     let directory = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -12,7 +12,7 @@ use kafka::messages::{
     UpdateFeaturesRequest,
 };
 use serde_json::Value;
-use tests::{Browser, Cluster, JavaClient, eventually, with_cluster, with_cluster_in_any_mode};
+use tests::{Browser, Cluster, JavaClient, eventually, with_cluster};
 
 use crate::support::wire::call;
 use crate::tools::console::{js_page_contains, start_console_with_args, wait_for_row};
@@ -71,7 +71,7 @@ impl Workload<'_> {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_running_group_migrates_to_the_consumer_protocol_and_back() {
     let member = JavaClient::compile("GroupMember");
     with_cluster(&SETTINGS, |cluster| {
@@ -126,7 +126,7 @@ fn soak_a_running_group_migrates_to_the_consumer_protocol_and_back() {
 
 #[test]
 fn administrators_page_through_topics_and_control_the_protocol() {
-    with_cluster_in_any_mode(&[], |cluster| {
+    with_cluster(&[], |cluster| {
         cluster.create_topic("a", 3, &[]);
         cluster.create_topic("b", 1, &[]);
         cluster.create_topic("c", 1, &[]);

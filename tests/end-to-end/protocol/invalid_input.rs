@@ -22,9 +22,7 @@ use kafka::messages::{
 };
 use kafka::{Chunks, ErrorCode, Str};
 use records::{BatchBuilder, Codec};
-use tests::{
-    Cluster, eventually, print_uncaptured, quick_or_soak, with_cluster, with_cluster_in_any_mode,
-};
+use tests::{Cluster, eventually, print_uncaptured, quick_or_soak, with_cluster};
 
 use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
 use crate::support::wire::{self, call};
@@ -538,7 +536,7 @@ fn requests_that_do_not_fit_together_are_served_one_after_another() {
 
 #[test]
 fn bad_input_is_rejected_without_affecting_other_clients() {
-    with_cluster_in_any_mode(&[], |cluster| {
+    with_cluster(&[], |cluster| {
         cluster.create_topic("plain", 1, &[]);
         cluster.create_topic("compacted", 1, &["cleanup.policy=compact"]);
         cluster.create_topic("honest", 1, &[]);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use fault_injection::{LinkFaults, Network};
 use serde_json::{Value, json};
-use tests::{Cluster, with_cluster_in_any_mode};
+use tests::{Cluster, with_cluster};
 
 const LAGGING: i64 = 3;
 
@@ -30,7 +30,7 @@ fn changes_to_topics_return_once_a_lagging_broker_has_them() {
     // Create the proxies outside the cluster's scope, because the cluster needs them for its
     // graceful shutdown.
     let (runtime, network) = (tokio::runtime::Runtime::new().unwrap(), Network::default());
-    with_cluster_in_any_mode(&[], |cluster| {
+    with_cluster(&[], |cluster| {
         runtime.block_on(proxy_controller_connections(&network, cluster));
         cluster.janus_json(&format!("restart broker {LAGGING}"));
         let delay = LinkFaults { delay: Duration::from_millis(400), ..LinkFaults::default() };

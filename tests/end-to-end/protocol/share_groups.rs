@@ -4,10 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
-use tests::{
-    Cluster, Mode, eventually, print_uncaptured, python, reference_java_source, with_cluster,
-    with_cluster_in_any_mode,
-};
+use tests::{Cluster, eventually, print_uncaptured, reference_java_source, with_cluster};
 
 const SETTINGS: [&str; 4] = [
     "group.share.min.heartbeat.interval.ms=100",
@@ -36,7 +33,7 @@ fn produce(cluster: &Cluster, partition: usize, values: &[String]) {
 
 #[test]
 fn java_and_python_consumers_drain_a_topic_through_a_leader_kill() {
-    with_cluster_in_any_mode(&SETTINGS, |cluster| {
+    with_cluster(&SETTINGS, |cluster| {
         cluster.create_topic("jobs", 2, &[]);
         let settings = "share.auto.offset.reset=earliest errors.deadletterqueue.topic.name=dlq.jobs \
                         errors.deadletterqueue.copy.record.enable=true";
@@ -96,7 +93,7 @@ fn java_and_python_consumers_drain_a_topic_through_a_leader_kill() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_kafkas_tools_consume_describe_reset_and_delete_a_share_group() {
     with_cluster(&SETTINGS, |cluster| {
         cluster.create_topic("jobs", 1, &[]);
@@ -143,15 +140,17 @@ fn soak_kafkas_tools_consume_describe_reset_and_delete_a_share_group() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_the_lab_checks_share_groups_and_explains_their_delivery_gap() {
     for name in ["leader-kill", "coordinator-kill", "consumer-kill", "mode-switch"] {
         let folder = tempfile::tempdir().unwrap();
         // A consumer may be killed while it holds no record.
         let repeats = if name == "consumer-kill" { 3 } else { 1 };
         let out = folder.path().join("run");
-        let words =
-            format!("lab run queue-{name} --repeats {repeats} -o json --out {}", out.display());
+        let words = format!(
+            "lab run queue-{name} --repeats {repeats} --set limits=none -o json --out {}",
+            out.display()
+        );
         let report: Value = serde_json::from_str(&tests::janus(&words).run_successfully()).unwrap();
         let run = &report["runs"][0];
         assert!(run["consumed"].as_u64() > Some(0), "{run}");
@@ -168,7 +167,7 @@ fn soak_the_lab_checks_share_groups_and_explains_their_delivery_gap() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_eight_consumers_drain_a_million_records_through_twenty_kills_and_two_switches() {
     let mut experiment = String::from(
         "about = 'A queue under kills and switches'
@@ -192,59 +191,4 @@ fn soak_eight_consumers_drain_a_million_records_through_twenty_kills_and_two_swi
     let run = &serde_json::from_str::<Value>(&report).unwrap()["runs"][0];
     assert!(run["verdict"] == "pass" && run["consumed"].as_u64() >= Some(1_000_000), "{run:#}");
     print_uncaptured(format!("  {}", run["topics"]["jobs"]["read"]));
-}
-
-/// Runs scenarios of `tests/scenarios/queues` in both modes.
-fn run_scenarios(scenarios: &[&str]) {
-    for (scenario, mode) in scenarios.iter().flat_map(|it| Mode::ALL.map(|mode| (it, mode))) {
-        let program = python("scenarios/queues/scenario.py", &format!("{scenario} {mode}"));
-        let output = program.timeout(Duration::from_secs(900)).run_successfully();
-        output.lines().for_each(print_uncaptured);
-    }
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_locks_survive_moves_that_keep_the_leader() {
-    run_scenarios(&["moved_follower", "balancing"]);
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_a_moved_leader_counts_no_delivery() {
-    run_scenarios(&["moved_leader"]);
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_a_changed_setting_reaches_a_waiting_consumer() {
-    run_scenarios(&["changed_isolation_level"]);
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_the_state_follows_the_log_through_unclean_elections() {
-    run_scenarios(&["lag_after_unclean_election", "two_unclean_elections"]);
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_no_record_stops_the_dead_letters() {
-    run_scenarios(&[
-        "large_rejected_record",
-        "letters_above_the_request_limit",
-        "small_compacted_dead_letter_topic",
-    ]);
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_a_record_that_is_given_up_leaves_a_trace() {
-    run_scenarios(&["deleted_locked_record", "group_consumes_its_letters", "no_dead_letter_topic"]);
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_delivery_resumes_after_each_leader_kill() {
-    run_scenarios(&["delivery_gaps"]);
 }

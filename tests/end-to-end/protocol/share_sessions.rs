@@ -11,7 +11,7 @@ use kafka::messages::{
 };
 use metadata::Uuid;
 use serde_json::Value;
-use tests::{Cluster, eventually, print_uncaptured, with_cluster, with_cluster_in_any_mode};
+use tests::{Cluster, eventually, print_uncaptured, with_cluster};
 
 use super::invalid_input::resident_memory;
 use crate::support::wire::call;
@@ -114,7 +114,7 @@ fn kill_and_restart(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_new_group_resumes_at_the_record_that_it_held() {
     with_cluster(&SETTINGS, |cluster| {
         cluster.janus_json("topics create jobs");
@@ -134,7 +134,7 @@ fn soak_a_new_group_resumes_at_the_record_that_it_held() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_acls_and_quotas_apply_to_a_session_that_is_already_open() {
     let settings = [
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -177,7 +177,7 @@ fn soak_acls_and_quotas_apply_to_a_session_that_is_already_open() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_dead_letters_need_no_consumer_and_end_with_their_group() {
     with_cluster(&SETTINGS, |cluster| {
         cluster.allow_logged_error("dead_letters_blocked");
@@ -213,7 +213,7 @@ fn soak_dead_letters_need_no_consumer_and_end_with_their_group() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_group_that_has_lost_its_state_is_reported_until_it_is_reset() {
     with_cluster(&SETTINGS, |cluster| {
         cluster.allow_logged_error("has no state");
@@ -240,11 +240,11 @@ fn soak_a_group_that_has_lost_its_state_is_reported_until_it_is_reset() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_ten_times_the_acknowledgements_leave_the_coordinator_no_more_to_hold_or_load() {
     /// Enough for the state topic to be trimmed once.
     const FEW: i64 = 40_000;
-    with_cluster_in_any_mode(&SETTINGS, |cluster| {
+    with_cluster(&SETTINGS, |cluster| {
         cluster.janus_json("topics create jobs");
         cluster.janus_json("config set group workers share.auto.offset.reset=earliest");
         let lines = "job\n".repeat(15 * FEW as usize);

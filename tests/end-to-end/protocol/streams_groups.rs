@@ -1,4 +1,4 @@
-//! Streams groups on the wire, with ACLs, feature levels and the tools. `make stream-processors`
+//! Streams groups on the wire, with ACLs, feature levels and the tools. `make run NAME=stream-processors`
 //! runs Kafka Streams itself.
 
 use std::net::TcpStream;
@@ -12,7 +12,7 @@ use kafka::messages::{
     CreateTopicsRequest, StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse,
 };
-use tests::{Browser, Cluster, eventually, with_cluster, with_cluster_in_any_mode};
+use tests::{Browser, Cluster, eventually, with_cluster};
 
 use crate::support::wire::call;
 use crate::tools::console::{js_page_contains, start_console_with_args, wait_for_row};
@@ -93,7 +93,7 @@ fn assert_quota_is_used_up(broker: &mut TcpStream) {
 #[test]
 fn a_streams_group_gets_its_topics_and_tasks_and_the_tools_show_it() {
     let options = [&[SMALL, NO_DELAY, "--feature streams.version=0"][..], &LONG_SESSION].concat();
-    with_cluster_in_any_mode(&options, |cluster| {
+    with_cluster(&options, |cluster| {
         let broker = &mut connect(cluster);
         let rejected = call(broker, &join("orders", 1), 1);
         assert_eq!(rejected.error_code, ErrorCode::UnsupportedVersion.code());

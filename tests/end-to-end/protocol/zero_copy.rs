@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 
 use kafka::messages::FetchRequest;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
-use tests::{Cluster, eventually, with_cluster_in_any_mode};
+use tests::{Cluster, eventually, with_cluster};
 
 use crate::storage::disks::evict;
 use crate::support::wire;
@@ -28,7 +28,7 @@ fn produce_lines(cluster: &Cluster, count: usize) -> String {
 
 #[test]
 fn consumers_get_every_record_from_regions_that_end_inside_a_batch() {
-    with_cluster_in_any_mode(&["janus.fetch.zero.copy.enable=true", NO_TAIL_CACHE], |cluster| {
+    with_cluster(&["janus.fetch.zero.copy.enable=true", NO_TAIL_CACHE], |cluster| {
         cluster.create_topic("orders", 1, &["segment.bytes=3000000"]);
         let lines = produce_lines(cluster, 8000);
         let read = cluster.kcat("-C -t orders -e -q -X check.crcs=true").run_successfully();
@@ -42,7 +42,7 @@ fn consumers_get_every_record_from_regions_that_end_inside_a_batch() {
 fn a_corrupt_record_that_another_program_has_loaded_is_repaired_and_never_served() {
     let expiration = format!("{CHECK_EXPIRATION}=600000");
     let settings = [&expiration, NO_TAIL_CACHE];
-    with_cluster_in_any_mode(&settings, assert_corruption_is_repaired_and_not_served);
+    with_cluster(&settings, assert_corruption_is_repaired_and_not_served);
 }
 
 pub(crate) fn assert_corruption_is_repaired_and_not_served(cluster: &Cluster) {
@@ -91,7 +91,7 @@ fn finish_fetch(mut stream: TcpStream) -> (Vec<u8>, bool) {
 
 #[test]
 fn a_batch_that_changes_on_disk_while_its_response_is_sent_reaches_no_consumer() {
-    with_cluster_in_any_mode(&[NO_TAIL_CACHE], |cluster| {
+    with_cluster(&[NO_TAIL_CACHE], |cluster| {
         cluster.allow_logged_error("corrupt data in");
         cluster.allow_logged_error("cannot repair");
         cluster.janus_json("topics create orders --partitions 1 --replication-factor 1");

@@ -1,5 +1,4 @@
 //! TLS, SASL, ACLs and quotas.
 
 mod access;
-mod authentication;
 mod secured_tools;

@@ -297,7 +297,7 @@ fn renewal_covers_the_existing_hosts_and_never_creates_a_ca() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_starting_with_an_outdated_password_names_the_file_to_update() {
     with_cluster_in(Mode::Raft, &["--secure --brokers 1 --controllers 1"], |cluster| {
         cluster.janus("users set-password admin").input("changed").run_successfully();
@@ -338,11 +338,12 @@ fn clients_in_one_process_have_their_own_credentials() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_the_lab_and_the_demo_run_on_secured_clusters() {
     let directory = tempfile::tempdir().unwrap();
-    let lab =
-        janus("lab run leader-kill --secure --mode both --beside kafka-4.3 --repeats 1 --out");
+    let lab = janus(
+        "lab run leader-kill --secure --mode both --beside kafka-4.3 --repeats 1 --set limits=none --out",
+    );
     for program in [lab.argument(directory.path().join("run")), janus("demo --secure")] {
         let report =
             program.split_args("-o json").timeout(Duration::from_secs(400)).run_successfully();

@@ -18,9 +18,7 @@ use std::thread;
 use kafka::ErrorCode;
 use kafka::messages::FetchRequest;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
-use tests::{
-    Cluster, Mode, Program, eventually, with_cluster, with_cluster_in, with_cluster_in_any_mode,
-};
+use tests::{Cluster, Mode, Program, eventually, with_cluster, with_cluster_in};
 
 use crate::failover::zombies::{read_produce_error, single_record_request};
 use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
@@ -250,7 +248,7 @@ fn the_scrubber_alone_repairs_ten_batches_on_each_replica() {
         "janus.log.scrub.max.bytes.per.second=1000000000",
         "janus.log.rest.ms=300",
     ];
-    with_cluster_in_any_mode(&[&SMALL_AND_COLD[..], &scrubbing].concat(), |cluster| {
+    with_cluster(&[&SMALL_AND_COLD[..], &scrubbing].concat(), |cluster| {
         cluster.allow_logged_error("corrupt data in");
         // Allow "cannot repair" errors: the replica that a broker copies from may itself have an
         // unrepaired batch in the same range.

@@ -56,7 +56,8 @@ fn a_slow_sync_delays_only_the_acknowledgements_of_its_partition() {
 #[test]
 fn synced_records_survive_a_power_loss_of_all_brokers() {
     let out = tempfile::tempdir().unwrap();
-    let run = janus("lab run power-loss-all --mode both --repeats 1 -o json --out");
+    let run =
+        janus("lab run power-loss-all --mode both --repeats 1 --set limits=none -o json --out");
     let report: Value =
         serde_json::from_str(&run.argument(out.path().join("out")).run_successfully()).unwrap();
     assert_eq!(report["verdict"], "pass", "{report:#}");

@@ -9,7 +9,7 @@ use kafka::messages::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLo
 use kafka::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka::messages::{AlterReplicaLogDirsRequest, DeleteRecordsRequest, DescribeLogDirsRequest};
 use serde_json::Value;
-use tests::{Cluster, eventually, http, with_cluster, with_cluster_in_any_mode};
+use tests::{Cluster, eventually, http, with_cluster};
 
 use crate::storage::disks::{
     Mount, SECOND_DIRECTORY, assert_logs_are_equal, fill_disk, lines, produce,
@@ -84,7 +84,7 @@ fn count_future_logs(directory: &Path) -> usize {
 
 #[test]
 fn replicas_move_between_directories_while_they_serve() {
-    with_cluster_in_any_mode(&["log.segment.bytes=1048576"], |cluster| {
+    with_cluster(&["log.segment.bytes=1048576"], |cluster| {
         let (first, second) = (cluster.log_dir(3), add_directory(cluster));
         let all = [0, 1, 2, 3, 4, 5];
         let rate = "replica.alter.log.dirs.io.max.bytes.per.second";
@@ -133,7 +133,7 @@ fn replicas_move_between_directories_while_they_serve() {
 
 #[test]
 fn deleting_a_topic_ends_its_move_and_deletes_the_copy() {
-    with_cluster_in_any_mode(&["replica.alter.log.dirs.io.max.bytes.per.second=1"], |cluster| {
+    with_cluster(&["replica.alter.log.dirs.io.max.bytes.per.second=1"], |cluster| {
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, &lines("orders", 100));
         let second = add_directory(cluster);

@@ -1,7 +1,6 @@
 //! Logs and log directories, with and without disk faults.
 
 pub(crate) mod disks;
-pub(crate) mod durability;
 mod flushing;
 mod log_dirs;
 mod power_losses;

@@ -205,7 +205,7 @@ fn cut_power_and_restart(cluster: &Cluster, broker: i64) -> u64 {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_power_losses_lose_and_resurrect_nothing_in_a_compacted_topic() {
     let losses = std::env::var("JANUS_TEST_POWER_LOSSES").map_or(100, |it| it.parse().unwrap());
     with_cluster(&SETTINGS, |cluster| {

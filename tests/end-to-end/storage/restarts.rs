@@ -37,7 +37,7 @@ fn kill_and_restart(cluster: &Cluster, broker: usize) -> Value {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_log_recovery_of_an_idle_broker_reads_little_after_a_kill() {
     const PARTITIONS: usize = 2_000;
     const RUNS: i64 = 3;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use tests::{Cluster, eventually, kafka_tool, with_cluster, with_cluster_in_any_mode};
+use tests::{Cluster, eventually, kafka_tool, with_cluster};
 
 /// Settings for fast retention and compaction.
 const EAGER: [&str; 4] = [
@@ -14,9 +14,9 @@ const EAGER: [&str; 4] = [
 ];
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_kafka_dump_log_reads_every_file_of_a_used_cluster() {
-    with_cluster_in_any_mode(&["log.segment.bytes=1048576"], |cluster| {
+    with_cluster(&["log.segment.bytes=1048576"], |cluster| {
         cluster.create_topic("orders", 2, &[]);
         let line = "a line of text that is as long as many lines are, to fill the segments soon";
         let mut written = 0;

@@ -195,7 +195,7 @@ fn followers_keep_the_committed_records_that_their_leader_lacks() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_follower_that_missed_an_unclean_election_keeps_its_suffix() {
     with_cluster(&SETTINGS, |cluster| {
         cluster.create_topic("orders", 1, &["unclean.leader.election.enable=true"]);
@@ -222,7 +222,7 @@ fn soak_a_follower_that_missed_an_unclean_election_keeps_its_suffix() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_directory_that_is_left_out_of_log_dirs_and_put_back_loses_nothing() {
     with_cluster(&SETTINGS, |cluster| {
         cluster.allow_logged_error("missing from log.dirs");

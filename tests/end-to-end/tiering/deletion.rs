@@ -1,6 +1,6 @@
 //! Retention, DeleteRecords, and the end of a tier.
 
-use tests::{Cluster, eventually, with_cluster, with_cluster_in_any_mode};
+use tests::{Cluster, eventually, with_cluster};
 
 use super::{TIERED, bucket, files, objects, read, settings, status, wait_until_tiered, write};
 
@@ -28,7 +28,7 @@ fn clients_cannot_tell_a_tiered_topic_from_its_twin_and_its_deletion_empties_the
 
 #[test]
 fn invalid_settings_are_rejected_and_lose_no_tier() {
-    with_cluster_in_any_mode(&settings(&["--tiered"]), |cluster| {
+    with_cluster(&settings(&["--tiered"]), |cluster| {
         cluster.create_topic("orders", 1, &TIERED);
         let create = "topics create other --config remote.storage.enable=true --config";
         for (words, reason) in [
@@ -53,7 +53,7 @@ fn invalid_settings_are_rejected_and_lose_no_tier() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_retention_and_disabling_move_the_start_for_every_leader() {
     with_cluster(&settings(&["--tiered"]), |cluster| {
         cluster.create_topic("orders", 1, &TIERED);

@@ -3,17 +3,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use tests::{
-    BackgroundProcess, Cluster, Mode, eventually, janus, with_cluster, with_cluster_in,
-    with_cluster_in_any_mode,
-};
+use tests::{BackgroundProcess, Cluster, Mode, eventually, janus, with_cluster, with_cluster_in};
 
 use super::{
     TIERED, bucket, local_bytes, read, settings, shorten, status, wait_until_tiered, write,
 };
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_new_replica_copies_only_the_local_log_and_leads_after_a_mode_switch() {
     with_cluster(&settings(&["--tiered"]), |cluster| {
         let configs: String = TIERED.iter().map(|it| format!(" --config {it}")).collect();
@@ -47,7 +44,7 @@ fn restart_with(cluster: &Cluster, broker: i64, setting: &str) -> PathBuf {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_consumer_reads_the_tier_from_the_leader_and_the_rest_from_its_rack() {
     let selector =
         "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -68,7 +65,7 @@ fn soak_a_consumer_reads_the_tier_from_the_leader_and_the_rest_from_its_rack() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_stray_replaces_the_log_only_if_it_continues_the_tier() {
     with_cluster(&settings(&["--tiered"]), |cluster| {
         ["stray", "unclean"].into_iter().for_each(|it| cluster.allow_logged_error(it));
@@ -119,7 +116,7 @@ fn soak_a_stray_replaces_the_log_only_if_it_continues_the_tier() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_the_commands_report_a_second_bucket_and_a_tier_without_a_manifest() {
     with_cluster(&settings(&["--tiered"]), |cluster| {
         let orphan = bucket(cluster).join(format!("tiers/{:032x}/records", 1));
@@ -140,7 +137,7 @@ fn soak_the_commands_report_a_second_bucket_and_a_tier_without_a_manifest() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_the_status_lists_a_partition_whose_leader_has_no_bucket() {
     with_cluster(&settings(&["--tiered"]), |cluster| {
         cluster.allow_logged_error("bucket_not_owned");
@@ -183,7 +180,7 @@ fn wait_until_equal(source: &Cluster, target: &Cluster) {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_tiered_mirror_follows_a_tiered_source_through_a_failover_and_a_failback() {
     with_cluster(&settings(&["--tiered"]), |old| {
         old.create_topic("orders", 1, &TIERED);
@@ -228,7 +225,7 @@ fn soak_a_tiered_mirror_follows_a_tiered_source_through_a_failover_and_a_failbac
 
 #[test]
 fn a_tiered_mirror_keeps_old_keys_once_its_source_is_compacted() {
-    with_cluster_in_any_mode(&settings(&[]), |old| {
+    with_cluster(&settings(&[]), |old| {
         old.create_topic("orders", 1, &["retention.ms=3600000", "retention.bytes=1000000000"]);
         let append = |line: &str| old.kcat("-P -t orders -K :").input(line).run_successfully();
         append("first:committed once\n");

@@ -1,4 +1,4 @@
-//! Tiered storage on a real S3 server. `make tiered` runs these tests.
+//! Tiered storage on a real S3 server. `make run NAME=tiered` runs these tests.
 
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,7 @@ fn with_s3_cluster(mode: Mode, changed: &[&str], test: impl FnOnce(&Cluster)) {
 }
 
 #[test]
-#[ignore = "make tiered"]
+#[ignore = "needs S3"]
 fn a_consumer_and_a_share_group_read_tiered_transactions_after_a_leader_kill() {
     for mode in Mode::ALL {
         with_s3_cluster(mode, &[], read_tiered_transactions_after_a_leader_kill);
@@ -36,7 +36,7 @@ fn a_consumer_and_a_share_group_read_tiered_transactions_after_a_leader_kill() {
 }
 
 #[test]
-#[ignore = "make tiered"]
+#[ignore = "needs S3"]
 fn an_outage_of_a_minute_fails_no_write_and_resets_no_consumer() {
     let set_down = |is_down| {
         let signal = if is_down { "-STOP" } else { "-CONT" };
@@ -50,7 +50,7 @@ fn an_outage_of_a_minute_fails_no_write_and_resets_no_consumer() {
 }
 
 #[test]
-#[ignore = "make tiered"]
+#[ignore = "needs S3"]
 fn a_wrong_key_or_a_missing_permission_is_reported_before_the_first_upload() {
     for (setting, cause) in [
         ("janus.remote.secret.access.key=mistyped", "SignatureDoesNotMatch"),
@@ -68,7 +68,7 @@ fn a_wrong_key_or_a_missing_permission_is_reported_before_the_first_upload() {
 
 /// With `JANUS_SOAK`, it writes 2 GiB.
 #[test]
-#[ignore = "make tiered"]
+#[ignore = "needs S3"]
 fn every_record_is_read_back_after_leader_kills_and_two_mode_switches() {
     const LOCAL_BYTES: u64 = 64 << 20;
     let (rounds, megabytes, begin) = (quick_or_soak(4, 20), quick_or_soak(30, 108), Instant::now());

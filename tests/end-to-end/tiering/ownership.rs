@@ -63,7 +63,7 @@ fn a_new_cluster_restores_a_topic_from_the_bucket_alone() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_restored_backup_changes_no_object_until_it_claims_the_bucket() {
     with_cluster(&settings(&["--tiered", EAGER, SHORT_TIMEOUTS]), |cluster| {
         cluster.create_topic("orders", 1, &TIERED);
@@ -106,7 +106,7 @@ fn soak_a_restored_backup_changes_no_object_until_it_claims_the_bucket() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_cluster_that_is_rolled_back_to_snapshots_does_not_fork_its_tier() {
     with_cluster(&settings(&["--tiered", EAGER, SHORT_TIMEOUTS]), |cluster| {
         let (data, snapshot) = (cluster.data_dir(), cluster.scratch_dir().join("snapshot"));
@@ -139,7 +139,7 @@ fn soak_a_cluster_that_is_rolled_back_to_snapshots_does_not_fork_its_tier() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_what_an_older_copy_of_the_bucket_lacks_is_uploaded_again_or_named() {
     with_cluster(&settings(&["--tiered", EAGER]), |cluster| {
         let copy = cluster.scratch_dir().join("copy");

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use tests::{Cluster, eventually, with_cluster, with_cluster_in_any_mode};
+use tests::{Cluster, eventually, with_cluster};
 
 use super::{
     TIERED, bucket, local_bytes, objects, read, settings, shorten, status, wait_for_condition,
@@ -75,7 +75,7 @@ pub(super) fn survive_an_outage(cluster: &Cluster, set_down: impl Fn(bool), mean
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_missing_bucket_fails_no_write_and_resets_no_consumer() {
     with_cluster(&settings(&["--tiered"]), |cluster| {
         let (here, away) = (bucket(cluster), cluster.scratch_dir().join("away"));
@@ -89,7 +89,7 @@ fn soak_a_missing_bucket_fails_no_write_and_resets_no_consumer() {
 
 #[test]
 fn a_corrupt_or_missing_object_is_reported_and_never_served() {
-    with_cluster_in_any_mode(&settings(&["--tiered"]), |cluster| {
+    with_cluster(&settings(&["--tiered"]), |cluster| {
         cluster.create_topic("orders", 1, &TIERED);
         write(cluster, "orders", 1, 8);
         wait_until_tiered(cluster, "orders");

@@ -6,8 +6,8 @@ use serde_json::Value;
 use tests::{Mode, janus};
 
 #[test]
-#[ignore = "starts ten clusters"]
-fn soak_the_disk_hang_and_growth_benchmarks_report_results() {
+#[ignore = "timed"]
+fn timed_the_disk_hang_and_growth_benchmarks_report_results() {
     let scenarios = "catch-up flush after-bulk-load hang growth neighbor wide-fetch";
     let text = janus(&format!("bench run {scenarios} --quick --peer none -o json"))
         .timeout(Duration::from_secs(600))
@@ -24,7 +24,7 @@ fn soak_the_disk_hang_and_growth_benchmarks_report_results() {
 #[test]
 fn a_quick_run_measures_and_leaves_nothing_behind() {
     let temporary = tempfile::tempdir().unwrap();
-    for mode in Mode::ALL.into_iter().take(tests::quick_or_soak(1, 2)) {
+    for mode in Mode::of_this_test() {
         let words =
             "bench run cold-start requests replay-catch-up --quick --peer none -o json --mode";
         let text = janus(words)

@@ -1,5 +1,5 @@
 //! Measures the cost of `janus console` on a large cluster, and takes screenshots of every view. It
-//! takes minutes and prints measurements, so it runs under `make soak`.
+//! takes minutes and prints measurements, so it runs under `make timings`.
 
 use std::fs;
 use std::io::{BufWriter, Write};
@@ -35,8 +35,8 @@ fn cpu_percent(cluster: &Cluster) -> f64 {
 }
 
 #[test]
-#[ignore = "make soak"]
-fn soak_a_record_is_found_among_five_million() {
+#[ignore = "timed"]
+fn timed_a_record_is_found_among_five_million() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         cluster.create_topic("orders", 3, &[]);
         let path = cluster.scratch_dir().join("records");
@@ -64,8 +64,8 @@ fn soak_a_record_is_found_among_five_million() {
 }
 
 #[test]
-#[ignore = "make soak"]
-fn soak_a_cluster_with_ten_thousand_partitions_is_shown_at_once() {
+#[ignore = "timed"]
+fn timed_a_cluster_with_ten_thousand_partitions_is_shown_at_once() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(async {
@@ -106,11 +106,12 @@ fn soak_a_cluster_with_ten_thousand_partitions_is_shown_at_once() {
     });
 }
 
-/// Saves a screenshot of every console view in the directory that `JANUS_PICTURES` names.
+/// Saves a screenshot of every console view in the directory that `JANUS_PICTURES` names, if any.
 #[test]
-#[ignore = "for people's eyes"]
-fn pictures_of_every_view() {
-    let folder = PathBuf::from(std::env::var_os("JANUS_PICTURES").expect("a folder"));
+#[ignore = "slow"]
+fn soak_every_view_fits_a_narrow_screen() {
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = std::env::var_os("JANUS_PICTURES").map_or(temporary.path().into(), PathBuf::from);
     fs::create_dir_all(&folder).unwrap();
     with_cluster_in(Mode::Raft, &[], |cluster| {
         for (name, partitions) in [("orders", 6), ("clicks", 12), ("payments", 3)] {

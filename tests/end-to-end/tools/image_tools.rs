@@ -116,7 +116,7 @@ fn normalized(output: &str) -> String {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_the_tools_of_the_image_do_what_kafkas_do() {
     let expected = transcript(true, |_, name| kafka_tool(name, ""));
     let found = transcript(false, |cluster, name| {

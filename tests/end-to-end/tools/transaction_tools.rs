@@ -6,9 +6,7 @@ use std::net::TcpStream;
 use kafka::messages::FetchRequest;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
 use serde_json::{Value, json};
-use tests::{
-    BackgroundProcess, Browser, Cluster, eventually, http, with_cluster, with_cluster_in_any_mode,
-};
+use tests::{BackgroundProcess, Browser, Cluster, eventually, http, with_cluster};
 
 use crate::support::wire::call;
 use crate::tools::console::{js_page_contains, start_console_with_args, wait_for_row};
@@ -76,7 +74,7 @@ fn shown_by_console(url: &str, request: &Value) -> String {
 
 #[test]
 fn a_signal_that_arrives_with_the_end_of_the_input_aborts() {
-    with_cluster_in_any_mode(&SETTINGS, |cluster| {
+    with_cluster(&SETTINGS, |cluster| {
         cluster.create_topic("orders", 1, &[]);
         for number in 0..8 {
             let producer = begin_transaction(cluster, &format!("partial-{number}"));
@@ -168,7 +166,7 @@ fn tools_show_only_committed_records_and_end_open_transactions() {
 
 #[test]
 fn a_transaction_that_kafka_left_open_is_found_and_aborted() {
-    with_cluster_in_any_mode(&SETTINGS, |cluster| {
+    with_cluster(&SETTINGS, |cluster| {
         cluster.janus_json(
             "topics create orders --partitions 1 --replication-factor 1 --config retention.ms=-1",
         );

@@ -1,5 +1,5 @@
 //! `janus adopt` on the directory of a stopped Kafka 4.3 (`tests/fixtures/create-kraft`).
-//! `make adoption-kraft` runs Kafka itself.
+//! `make run NAME=adoption-kraft` runs Kafka itself.
 
 use std::fs;
 use std::net::TcpListener;

@@ -106,7 +106,7 @@ fn apache_kafka_resumes_from_the_data_of_janus() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_janus_resumes_after_apache_kafka_once_the_operator_accepts_its_changes() {
     migrate_to_kafka(|cluster| {
         cluster.allow_logged_error("metadata store rejected");

@@ -160,7 +160,7 @@ fn a_switched_cluster_at_level_4_starts_intact() {
 
 /// Releases up to 0.3.0 did not record which logs were in sync, and the fixture was killed.
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_killed_cluster_that_is_migrated_without_a_broker_waits_for_it() {
     with_fixture_cluster("ff4e6b7d", |cluster| {
         cluster.janus_json("stop broker 3");

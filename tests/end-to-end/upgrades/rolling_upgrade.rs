@@ -1,6 +1,6 @@
 //! A cluster of the previous release is upgraded, rolled back and upgraded again, all under load.
 //!
-//! `JANUS_RELEASED_BIN_DIR` holds the programs of that release; `make soak` builds them.
+//! `JANUS_RELEASED_BIN_DIR` holds the programs of that release; `make previous-release` builds them.
 
 mod below_floor;
 mod defaults;
@@ -52,7 +52,7 @@ struct Operator<'a> {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_released_cluster_is_upgraded_rolled_back_and_finalized() {
     let old = std::env::var_os("JANUS_RELEASED_BIN_DIR").expect("JANUS_RELEASED_BIN_DIR is set");
     let (old, new) = (PathBuf::from(old), binaries());

@@ -1,5 +1,5 @@
 //! Tests the `deploy/docker` image in real containers, with its own compose file in both modes and
-//! with files written for Kafka's images. `make containers` builds the images and runs this as
+//! with files written for Kafka's images. `make run NAME=containers` builds the images and runs this as
 //! root.
 
 mod project;

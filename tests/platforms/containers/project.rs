@@ -94,13 +94,22 @@ impl ComposeProject {
 
 impl Drop for ComposeProject {
     fn drop(&mut self) {
-        if std::thread::panicking() {
-            for container in self.brokers() {
-                let log = podman("logs --tail 40").argument(&container).run();
-                print_uncaptured(format!("--- {container}\n{}{}", log.stdout, log.stderr));
-            }
-        }
+        let logs = Vec::from_iter(self.brokers().into_iter().map(read_log));
         // Ignore cleanup errors. Any leftover containers show up in the next test run.
         let _ = self.compose("down --volumes");
+        check_or_print(&logs);
+    }
+}
+
+pub(crate) fn read_log(container: String) -> (String, String) {
+    let log = podman("logs").argument(&container).run();
+    (container, log.stdout + &log.stderr)
+}
+
+/// Checks the logs, or prints them if the test has already failed.
+pub(crate) fn check_or_print(logs: &[(String, String)]) {
+    match std::thread::panicking() {
+        true => logs.iter().for_each(|(name, log)| print_uncaptured(format!("--- {name}\n{log}"))),
+        false => tests::assert_no_errors_or_loops(logs, &[]),
     }
 }

@@ -27,7 +27,9 @@ impl Container {
 
 impl Drop for Container {
     fn drop(&mut self) {
+        let log = crate::project::read_log(self.0.clone());
         podman("rm --force --volumes --time 0").argument(&self.0).run();
+        crate::project::check_or_print(&[log]);
     }
 }
 

@@ -15,7 +15,7 @@ const RAFT_INSTEAD: &str = "no ZooKeeper server, so the cluster uses raft mode";
 fn installed_path(path: &str) -> PathBuf {
     let default = || Path::new(env!("HOME")).join(".cache/janus/testcontainers");
     let home = std::env::var_os("TESTCONTAINERS_HOME").map_or_else(default, PathBuf::from);
-    assert!(home.is_dir(), "{} is missing; run `make containers`", home.display());
+    assert!(home.is_dir(), "{} is missing; run `make run NAME=containers`", home.display());
     home.join(path)
 }
 

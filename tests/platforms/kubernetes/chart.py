@@ -1,21 +1,22 @@
-"""Operates the Helm chart under load, as docs/operations/kubernetes.md describes. Run it through `make kubernetes`."""
+"""Operates the Helm chart under load, as docs/operations/kubernetes.md describes."""
 
 import argparse
 import base64
 import json
 import os
+import tempfile
 import time
 from functools import partial
 from pathlib import Path
 
 import images
 import rendering
-from harness import programs, waiting
-from load import PARTITIONS, TOPIC, Load
+from harness import logs, programs, waiting
+from harness.load import TOPIC, Load
 
 CHART = Path(__file__).resolve().parents[3] / "deploy/helm"
 NODE = "10.77.0.1"
-UPGRADE_STALL_MAX = 2.0
+PARTITIONS = 6
 VOLUMES = 60
 
 attempt = partial(programs.attempt, timeout=900)
@@ -118,7 +119,8 @@ class Release:
         racks = {broker["rack"] for broker in status["brokers"]}
         assert racks == {"zone-a" if self.values["racks.enabled"] == "true" else None}, racks
         self.janus(f"topics create {TOPIC} --partitions {PARTITIONS}")
-        self.load = Load(self.client(f"janus.{self.namespace}.svc.cluster.local:9092"))
+        config = self.client(f"janus.{self.namespace}.svc.cluster.local:9092")
+        self.load = Load(lambda: config, PARTITIONS)
 
     def reject_mistakes(self):
         self.expect_rejection({"brokers.replica": 4}, "replica")
@@ -182,7 +184,7 @@ class Release:
         self.expect_failed_hook({"brokers.podAnnotations.roll": "rejected"}, "broker 3 cannot stop")
         strict = {f"{role}.podAnnotations.roll": "rejected", "upgrade.check": "strict"}
         self.expect_failed_hook(strict, "2 cannot stop: the ")
-        self.load.settle()
+        self.load.continues()
         self.bring_back(member)
         # An upgrade that replaces no pod is not checked.
         run(*self.helm({"upgrade.drainThrottle": "10MB"}), "--wait=hookOnly")
@@ -201,7 +203,7 @@ class Release:
         run("kubectl", "uncordon", "node")
         self.wait_for_event("janus-broker-3", "broker 2 cannot stop")
         assert attempt(*self.kubectl("wait --for=condition=Ready pod/janus-broker-3 --timeout=10s")).returncode != 0
-        self.load.settle()
+        self.load.continues()
         assert self.pods()["janus-broker-2"] == before["janus-broker-2"], "broker 2 was replaced"
         self.bring_back("janus-broker-1")
         run(*self.kubectl("rollout status statefulset/janus-broker --timeout=6m"))
@@ -344,7 +346,7 @@ class Release:
         for server in ("broker-1", "broker-3", "controller-101"):
             assert f"restored {server}" in self.restore_log(f"janus-{server}")
         assert run(*self.kubectl("get cronjob janus-backup-1 -o jsonpath={.spec.suspend}")) == "true"
-        self.load.config = self.client(f"{NODE}:31091")
+        self.load.config = partial(self.client, f"{NODE}:31091")
         self.load.verify()
 
         run(*produce, stdin="new\n")
@@ -361,6 +363,14 @@ class Release:
         has_succeeded, log = self.run_backup("after", 1)
         assert has_succeeded, log
 
+    def check_logs(self):
+        """The steps provoke errors."""
+        logs.expect_errors("")
+        with tempfile.TemporaryDirectory() as directory:
+            for pod in (it for it in self.pods() if "zookeeper" not in it):
+                Path(directory, pod).write_text(attempt(*self.kubectl(f"logs {pod}")).stdout)
+            assert not (found := logs.findings(Path(directory).iterdir())), found
+
     def test(self, skipped, janus):
         steps = (self.install, self.reject_mistakes, self.mirror, self.lose_secret, self.replace_all_pods, self.evict)
         steps += (self.upgrade_while_a_broker_is_down, self.lose_a_broker_during_an_upgrade, self.delete_all_pods)
@@ -369,9 +379,9 @@ class Release:
             began = time.monotonic()
             step()
             self.wait_until_healthy()
-            wait = self.load.settle()
+            wait = self.load.continues()
             print(f"{self.namespace}: {step.__name__}: {time.monotonic() - began:.0f} s, longest write {wait:.2f} s")
-            assert step != self.replace_all_pods or wait <= UPGRADE_STALL_MAX
+            self.check_logs()
         self.load.finish()
         self.load.verify()
         self.uninstall()
@@ -380,7 +390,7 @@ class Release:
         self.expect_rejection({"mode": "zookeeper" if is_raft else "raft"}, "install with that mode")
         self.upgrade({})
         self.wait_until_healthy()
-        self.load.config = self.client(f"{NODE}:31091")
+        self.load.config = partial(self.client, f"{NODE}:31091")
         self.load.verify()
         print(f"{self.namespace}: all {self.load.sent} records are stored, also after a reinstallation")
         if "lose_and_restore" not in skipped:

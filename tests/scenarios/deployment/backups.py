@@ -4,9 +4,9 @@ from datetime import UTC, datetime, timedelta
 
 import changes
 from deployment import Deployment, step
+from harness.load import TOPIC
 from harness.programs import binary, run
-from load import TOPIC, Load
-from machines import TIMEOUT, eventually
+from harness.waiting import TIMEOUT, eventually
 
 DIRECTORY = "/var/backups/janus"
 SERVICE, TIMER = "janus-backup.service", "janus-backup.timer"
@@ -22,7 +22,7 @@ def has_finished(machine):
 
 
 def scheduled_backup(deployment, install_files):
-    with Load(deployment) as load:
+    with deployment.load() as load:
         load.continues(20)
     with step("new schedule"):
         # Between 20 and 80 s from now.
@@ -42,7 +42,7 @@ def scheduled_backup(deployment, install_files):
             run("tar", "--extract", "--directory", parts, stdin=archive)
         run(binary("janus"), "backup", "--verify", parts, "--max-age", "1h")
         deployment.janus(f"restore --topic {TOPIC} --as restored --from", parts)
-        load.check_topic("restored")
+        load.verify("restored")
 
 
 def prepare(machines):

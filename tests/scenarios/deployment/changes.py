@@ -9,7 +9,7 @@ from functools import wraps
 import packages
 import state
 from deployment import BROKER, CONTROLLER, Deployment, names, step
-from load import TOPIC
+from harness.load import TOPIC
 from state import certificates, no_restart
 
 # Only brokers read it, and only at their start.

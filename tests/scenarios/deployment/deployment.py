@@ -6,12 +6,15 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 
 import packages
+from harness.load import TOPIC, Load
 from harness.programs import attempt, binary, run
-from machines import TIMEOUT
+from harness.waiting import TIMEOUT
 
 BROKER, CONTROLLER, ZOOKEEPER = "janus-broker", "janus-controller", "zookeeper"
+PARTITIONS = 8
 # In seconds.
 APPLY_TIMEOUT = 5 * TIMEOUT
 # A busy machine must not look like a failure.
@@ -84,6 +87,16 @@ class Deployment:
     def client(self):
         properties = read_properties((self.directory / "librdkafka.properties").read_text())
         return properties | {"bootstrap.servers": self.bootstrap, "reconnect.backoff.max.ms": 500, "log_level": 0}
+
+    def load(self):
+        """A client reads its CA file only once, so the load gets the text, and notices a change."""
+
+        def config():
+            client = self.client()
+            return {"ssl.ca.pem": Path(client.pop("ssl.ca.location")).read_text(), **client}
+
+        self.janus(f"topics create {TOPIC} --partitions {PARTITIONS}")
+        return Load(config, PARTITIONS)
 
     def janus(self, words, *arguments):
         """Returns the JSON output of a command for the running cluster."""

@@ -10,7 +10,6 @@ import changes
 import state
 import upgrades
 from deployment import Deployment, step
-from load import Load
 
 KILLS = int(os.environ.get("JANUS_KILLS", "20"))
 SEED = int(os.environ.get("JANUS_KILLS_SEED", time.time()))
@@ -64,7 +63,7 @@ def during_changes(root, machines):
     deployment = Deployment(root, machines)
     killer = Killer(deployment)
     killer.carry_out(changes.first_start)
-    with Load(deployment) as load:
+    with deployment.load() as load:
         while killer.kills < KILLS:
             for sequence in killer.random.sample(SEQUENCES, len(SEQUENCES)):
                 if killer.kills >= KILLS:
@@ -79,7 +78,7 @@ def during_changes(root, machines):
 
 def during_upgrade(root, machines):
     deployment = upgrades.deploy_previous(root, machines, "deb")
-    with Load(deployment) as load:
+    with deployment.load() as load:
         Killer(deployment).carry_out(changes.upgrade, "deb", interruptions=3)
         upgrades.check_units(deployment, "deb")
         load.continues()

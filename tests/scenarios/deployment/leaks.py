@@ -8,7 +8,7 @@ from pathlib import Path
 import changes
 import state
 from deployment import Deployment, step
-from machines import eventually
+from harness.waiting import eventually
 
 # A password that a server accepts without using it in this cluster.
 PASSWORD_KEY = "zookeeper.ssl.keystore.password"

@@ -5,18 +5,16 @@ import shlex
 import shutil
 import subprocess
 from contextlib import ExitStack
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 
 import namespaces
 from harness.programs import attempt, run
-from harness.waiting import wait_until
+from harness.waiting import TIMEOUT, eventually
 from namespaces import write_script
 
 HERE = Path(__file__).resolve().parent
 CACHE = Path(os.environ.get("JANUS_MACHINES_CACHE", Path.home() / ".cache/janus/machines"))
-# In seconds. Only a failing test waits this long.
-TIMEOUT = int(os.environ.get("JANUS_TEST_TIMEOUT", "180"))
 NAMES = [f"kafka{number}.example" for number in range(1, 5)]
 # From a range that is reserved for documentation.
 ADDRESSES = {name: f"192.0.2.{number}" for number, name in enumerate(NAMES, 1)}
@@ -27,8 +25,6 @@ SUDOERS = f"/etc/sudoers.d/{USER}"
 SUDO_RULE = f"{USER} ALL=(ALL) NOPASSWD: ALL\n"
 HOST_KEY = "/etc/ssh/ssh_host_ed25519_key"
 ROOT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin"
-
-eventually = partial(wait_until, timeout=TIMEOUT)
 
 
 @cache

@@ -1,13 +1,17 @@
 """Keeps machines up for work by hand."""
 
+import argparse
 import os
 import shlex
 import shutil
 import signal
 import subprocess
+import sys
+from pathlib import Path
 
+import namespaces
 import packages
-from machines import Machines
+from machines import NAMES, Machines, base_root
 from namespaces import write_script
 
 
@@ -38,3 +42,23 @@ def keep_up(out, count, is_shell):
         except KeyboardInterrupt:
             pass
     return 0
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("out", type=Path, metavar="WORKDIR", help="directory for the machines' files")
+    parser.add_argument("--prepare", action="store_true", help="only make the machines' root, which needs the network")
+    parser.add_argument("--up", action="store_true", help="start no shell, and wait for `WORKDIR/enter COMMAND...`")
+    parser.add_argument("--machines", type=int, default=len(NAMES), choices=range(1, len(NAMES) + 1), help="how many")
+    options = parser.parse_args()
+    os.umask(0o022)
+    base_root()
+    if options.prepare:
+        return 0
+    out = options.out.resolve()
+    out.mkdir(parents=True, exist_ok=True)
+    return keep_up(out, options.machines, not options.up) if namespaces.is_inside() else namespaces.run_inside(out)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -7,8 +7,7 @@ import changes
 import state
 from deployment import APPLY_TIMEOUT, BROKER, CONTROLLER, set_property, step
 from harness.programs import binary, run
-from load import Load
-from machines import eventually
+from harness.waiting import eventually
 from state import no_change, no_restart
 
 METRICS_PORT = 9414
@@ -24,7 +23,7 @@ def key_store(root, machines):
     """Only the last host's is bad, so every host must be checked before any is changed."""
     deployment = changes.deploy(root, machines)
     last, path = machines[-1], "/etc/ssl/janus.pem"
-    with Load(deployment) as load:
+    with deployment.load() as load:
         for machine in machines[:-1]:
             machine.run(f"cp -p /etc/janus/server.pem {path}")
         deployment.set("ssl.keystore.location", path)
@@ -60,7 +59,7 @@ def rollback(root, machines):
     for machine in machines:
         set_property(deployment.file(machine, "broker.properties"), "janus.metrics.listener", f"0.0.0.0:{METRICS_PORT}")
 
-    with Load(deployment) as load:
+    with deployment.load() as load:
         before, files = state.invocations(machines), state.files([victim])
         with step("rollback"), no_restart(machines, CONTROLLER):
             deployment.rejects(victim.name, PORT_IS_TAKEN)
@@ -93,7 +92,7 @@ def hosts(root, machines):
     """A change waits for all hosts, while something is wrong with the last."""
     deployment = changes.deploy(root, machines)
     last, path = machines[-1], "/etc/janus/broker.properties"
-    with Load(deployment) as load, changes.setting(deployment):
+    with deployment.load() as load, changes.setting(deployment):
         last.change_host_key()
         stops(deployment, "changed host key", last.name)
         last.restore_host_key()
@@ -135,7 +134,7 @@ def two_runs(root, machines):
     """The first run is paused in the middle of its roll."""
     deployment = changes.deploy(root, machines)
     copy = root / "copy"
-    with Load(deployment), changes.setting(deployment):
+    with deployment.load(), changes.setting(deployment):
         shutil.copytree(deployment.directory, copy, symlinks=True)
         before = state.invocations(machines)
         with deployment.applying() as first:

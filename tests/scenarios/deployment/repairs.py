@@ -4,8 +4,7 @@ import changes
 import state
 from deployment import BROKER, CONTROLLER, ZOOKEEPER, Deployment, on_each, set_property, step
 from harness.programs import run
-from load import Load
-from machines import eventually
+from harness.waiting import eventually
 from state import no_change
 
 
@@ -32,7 +31,7 @@ def use_own_key_store(deployment, machine, password):
 def by_hand(root, machines):
     deployment = changes.deploy(root, machines)
     first, last = machines[0], machines[-1]
-    with Load(deployment) as load:
+    with deployment.load() as load:
         with step("a replication address at which nothing listens"):
             file = deployment.file(last, "broker.properties")
             intact = file.read_text()

@@ -6,7 +6,7 @@ import ssl
 from contextlib import contextmanager
 
 from deployment import BROKER, CONTROLLER, ZOOKEEPER, on_each, read_properties
-from machines import TIMEOUT, eventually
+from harness.waiting import TIMEOUT, eventually
 from packages import checksum
 
 TLS_PORTS = {BROKER: [9092, 9094, 9404], CONTROLLER: [9093, 9405]}

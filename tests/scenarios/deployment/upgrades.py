@@ -6,7 +6,6 @@ import changes
 import packages
 import state
 from deployment import BROKER, CONTROLLER, Deployment, step
-from load import Load
 
 UNITS = (BROKER, CONTROLLER)
 
@@ -48,7 +47,7 @@ def check_units(deployment, kind):
 
 def upgrade(root, machines, kind, prepare=lambda deployment: None):
     deployment = deploy_previous(root, machines, kind, prepare)
-    with Load(deployment) as load:
+    with deployment.load() as load:
         with step("edited unit"):
             check_edited_unit(deployment, kind)
         with changes.upgrade(deployment, kind), step("upgrade"):

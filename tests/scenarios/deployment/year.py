@@ -3,7 +3,6 @@
 import changes
 import state
 from deployment import step
-from load import Load
 
 
 def carry_out(deployment, load, *kinds):
@@ -26,7 +25,7 @@ def check_plan(deployment, document):
 
 def year(root, machines):
     deployment = changes.deploy(root, machines)
-    with Load(deployment) as load:
+    with deployment.load() as load:
         with step("setting, with dry runs and checks"), changes.setting(deployment):
             with state.no_change(machines):
                 text = deployment.apply("--dry-run").stdout
@@ -51,5 +50,5 @@ def year(root, machines):
 
 def controllers(root, machines):
     deployment = changes.deploy(root, machines)
-    with Load(deployment) as load:
+    with deployment.load() as load:
         carry_out(deployment, load, changes.added_host, changes.controller_to_fourth_host, changes.controller_back)

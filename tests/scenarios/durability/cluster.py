@@ -1,31 +1,17 @@
 """A local cluster in the working directory, and its clients. Every topic has one partition."""
 
 import json
-import os
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, closing, contextmanager, nullcontext
-from functools import cached_property, partial
+from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import NewTopic
 
-from harness.local import LocalCluster
+from harness.cluster import Cluster, deliver
 from harness.programs import location
-from harness.waiting import wait_until, within
-
-# In seconds. Only a failing test waits this long.
-TIMEOUT = int(os.environ.get("JANUS_TEST_TIMEOUT", "120"))
-SETTINGS = [
-    "auto.leader.rebalance.enable=false",
-    "broker.session.timeout.ms=20000",
-    "zookeeper.session.timeout.ms=18000",
-    "offsets.topic.num.partitions=1",
-    "transaction.state.log.num.partitions=1",
-]
-
-eventually = partial(wait_until, timeout=TIMEOUT)
+from harness.waiting import TIMEOUT, eventually, within
 
 
 def numbered(count: int) -> list[str]:
@@ -39,26 +25,22 @@ def value_of(key: str) -> bytes:
 
 def send(producer: Producer, topic: str, keys: Iterable[str], tombstones: bool = False) -> None:
     """Writes one batch for each key, and waits until all are acknowledged."""
-    errors = []
-    for key in keys:
-        value = None if tombstones else value_of(key)
-        producer.produce(topic, value, key, partition=0, on_delivery=lambda error, _: errors.append(error))
-    assert producer.flush(TIMEOUT) == 0 and not any(errors), f"writes to {topic} were not acknowledged: {errors}"
+    deliver(producer, topic, ((it, None if tombstones else value_of(it)) for it in keys), partition=0)
 
 
-class SinglePartitionCluster(LocalCluster):
-    def __init__(self, mode: str, stage: str = "") -> None:
-        super().__init__(Path("data").absolute(), f"--timeout={TIMEOUT}", "-o", "json", timeout=3 * TIMEOUT)
-        self.mode, self.stage, self.is_mixed = mode, stage, stage == "mixed"
-        # Runs after the servers have ended.
-        self.cleanup = ExitStack()
+class SinglePartitionCluster(Cluster):
+    """With a stage, the previous release creates it. `upgraded` then upgrades all servers, and `mixed` only those
+    that the scenario starts again."""
+
+    settings = ("auto.leader.rebalance.enable=false",)
+
+    def __init__(self, data: Path, mode: str, stage: str | None) -> None:
+        super().__init__(data, mode, "-o", "json")
+        self.stage, self.is_mixed = stage, stage == "mixed"
 
     def up(self, brokers: int, *settings: str, controllers: int = 1) -> None:
-        options = f"--mode {self.mode} --brokers {brokers} --controllers {controllers}"
-        options += " --zookeepers 1" if self.mode == "zookeeper" else ""
-        options += "".join(f" --set {it}" for it in [*SETTINGS, *settings])
         with self.previous_release() if self.stage else nullcontext():
-            self.start(f"--port 0 {options}")
+            super().up(brokers, *settings, controllers=controllers)
         if self.stage == "upgraded":
             self.janus("restart all")
 
@@ -113,13 +95,6 @@ class SinglePartitionCluster(LocalCluster):
         self.janus(f"start broker {broker}")
         return second
 
-    def client_config(self) -> dict[str, object]:
-        return {"bootstrap.servers": self.bootstrap, "reconnect.backoff.max.ms": 500, "log_level": 0}
-
-    @cached_property
-    def admin(self) -> AdminClient:
-        return AdminClient(self.client_config())
-
     def create(self, topic: str, replicas: list[int], *configs: str) -> None:
         new = NewTopic(topic, 1, replica_assignment=[replicas], config=dict(it.split("=") for it in configs))
         self.admin.create_topics([new], request_timeout=TIMEOUT)[topic].result()
@@ -151,9 +126,6 @@ class SinglePartitionCluster(LocalCluster):
 
         eventually(f"broker {replicas[0]} leads {topic}", is_elected)
 
-    def producer(self, config: dict[str, object] | None = None) -> Producer:
-        return Producer(self.client_config() | {"enable.idempotence": True, "batch.num.messages": 1} | (config or {}))
-
     def transactional_producer(self) -> Producer:
         """Fences the previous one, and aborts its open transaction."""
         producer = self.producer({"transactional.id": "writer", "transaction.timeout.ms": 900_000})
@@ -168,7 +140,7 @@ class SinglePartitionCluster(LocalCluster):
         keys: list[str] = []
         error: KafkaError | None = None
         config = {"group.id": "reader", "enable.auto.commit": False, "isolation.level": "read_committed"}
-        with closing(Consumer(self.client_config() | config | {"auto.offset.reset": "error"})) as consumer:
+        with closing(Consumer(self.client | config | {"auto.offset.reset": "error"})) as consumer:
             consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
             deadline = time.monotonic() + TIMEOUT
             while last not in keys:

@@ -7,9 +7,10 @@ from contextlib import closing
 
 from confluent_kafka import Consumer, TopicPartition
 
-from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
+from cluster import SinglePartitionCluster, numbered, send, value_of
 from disks import Batch, batches, corrupt_magic
 from filesystems import MIB, start_on_disks, unreadable_segments
+from harness.waiting import TIMEOUT, eventually
 
 ALL = [1, 2, 3]
 TIME_INDEX_ENTRY = struct.Struct(">qi")
@@ -116,7 +117,7 @@ def corrupt_time_index(cluster: SinglePartitionCluster) -> None:
     cluster.janus("start broker 1")
     cluster.move("orders", ALL)
 
-    with closing(Consumer(cluster.client_config() | {"group.id": "reader"})) as consumer:
+    with closing(Consumer(cluster.client | {"group.id": "reader"})) as consumer:
 
         def offset_at(topic: str, timestamp: int) -> int:
             return consumer.offsets_for_times([TopicPartition(topic, 0, timestamp)], TIMEOUT)[0].offset

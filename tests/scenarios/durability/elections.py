@@ -4,10 +4,10 @@ import json
 import shutil
 import subprocess
 
-from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
+from cluster import SinglePartitionCluster, numbered, send, value_of
 from corruption import stores, write_small
 from disks import NO_CHECKPOINTS, UNSYNCED, batches, lose_segment_end, mount, unmount
-from harness.waiting import within
+from harness.waiting import TIMEOUT, eventually, within
 
 ALL = [1, 2, 3]
 KEYS = numbered(100)

@@ -7,8 +7,8 @@ import time
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import SinglePartitionCluster, eventually, send
-from harness.waiting import within
+from cluster import SinglePartitionCluster, send
+from harness.waiting import eventually, within
 
 DELAY = 5
 # Brokers with the same remainder share a rack.

@@ -1,7 +1,8 @@
 """A replica whose log is incomplete, outdated or corrupt must not change what consumers read."""
 
-from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
+from cluster import SinglePartitionCluster, numbered, send, value_of
 from disks import NO_CHECKPOINTS, UNSYNCED, batches, corrupt, lose_segment_end
+from harness.waiting import TIMEOUT, eventually
 
 ALL = [1, 2, 3]
 

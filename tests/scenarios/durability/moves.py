@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 from confluent_kafka.admin import NewTopic
 
-from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send
+from cluster import SinglePartitionCluster, numbered, send
 from filesystems import MIB, start_on_disks
-from harness.waiting import wait_until
+from harness.waiting import TIMEOUT, eventually, wait_until
 from healing import DELAY, RACKS, assign_racks, conditions, healing, write_until
 
 HEALING = ["janus.healing.enable=true", f"janus.healing.delay.ms={DELAY * 1000}"]

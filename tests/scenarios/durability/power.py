@@ -12,11 +12,11 @@ from pathlib import Path
 
 from confluent_kafka import KafkaError, Message
 
-from cluster import SinglePartitionCluster, eventually, numbered, value_of
+from cluster import SinglePartitionCluster, numbered, value_of
 from disks import NO_CHECKPOINTS, UNSYNCED, batches, corrupt
 from filesystems import MIB, Disk, start_on_disks
 from harness.programs import attempt, binary
-from harness.waiting import within
+from harness.waiting import eventually, within
 
 ALL = [1, 2, 3]
 # When each broker loses power, in seconds. 0,0.8,0.8 tests the interval that docs/operations/tuning.md promises.

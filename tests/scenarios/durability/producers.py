@@ -6,7 +6,8 @@ import struct
 from confluent_kafka import ThrottleEvent
 from kafka.record.default_records import DefaultRecordBatchBuilder
 
-from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, value_of
+from cluster import SinglePartitionCluster, numbered, value_of
+from harness.waiting import TIMEOUT, eventually
 
 PRODUCE, INIT_PRODUCER_ID = 0, 22
 NOT_ENOUGH_REPLICAS = 19

@@ -4,7 +4,8 @@ import json
 import shutil
 import time
 
-from cluster import SinglePartitionCluster, eventually
+from cluster import SinglePartitionCluster
+from harness.waiting import eventually
 from links import Link, insert_proxies
 
 DEFAULT_TIMEOUT = "controller.quorum.election.timeout.ms=1000"

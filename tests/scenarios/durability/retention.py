@@ -10,10 +10,10 @@ from pathlib import Path
 from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
-from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, value_of
+from cluster import SinglePartitionCluster, numbered, value_of
 from filesystems import MIB, start_on_disks
 from harness.programs import attempt, binary
-from harness.waiting import within
+from harness.waiting import TIMEOUT, eventually, within
 
 ALL = [1, 2, 3]
 FREQUENT = ("log.retention.check.interval.ms=300", "log.segment.delete.delay.ms=0")

@@ -7,10 +7,10 @@ import time
 from confluent_kafka import OFFSET_END, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
-from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered, send, value_of
+from cluster import SinglePartitionCluster, numbered, send, value_of
 from disks import UNSYNCED, batches
 from filesystems import MIB, start_on_disks
-from harness.waiting import within
+from harness.waiting import TIMEOUT, eventually, within
 from power import SESSION_TIMEOUT, SHORT_SESSIONS, restore_power
 from retention import restart_with_clock
 

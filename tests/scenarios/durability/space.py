@@ -8,9 +8,9 @@ from itertools import pairwise
 
 from confluent_kafka import OFFSET_END, KafkaException, TopicPartition
 
-from cluster import TIMEOUT, SinglePartitionCluster, eventually, numbered
+from cluster import SinglePartitionCluster, numbered
 from filesystems import MIB, start_on_disks
-from harness.waiting import wait_until
+from harness.waiting import TIMEOUT, eventually, wait_until
 
 ALL = [1, 2, 3]
 # In seconds. By default, a retention check comes every 300 s, and files are deleted 60 s later.

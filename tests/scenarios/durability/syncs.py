@@ -16,11 +16,12 @@ from pathlib import Path
 
 from confluent_kafka.admin import NewTopic
 
-from cluster import TIMEOUT, SinglePartitionCluster, eventually
+from cluster import SinglePartitionCluster
 from corruption import write_small
 from disks import batches
 from filesystems import MIB, Disk, start_on_disks
 from harness.programs import attempt, run
+from harness.waiting import TIMEOUT, eventually
 
 ALL = [1, 2, 3]
 PARTITIONS = 100

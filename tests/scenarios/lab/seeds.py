@@ -1,10 +1,9 @@
 """Runs a range of seeds. Each result is stored, so that a later run continues with the rest."""
 
-import json
 import shutil
 import statistics
 import time
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import lab
@@ -51,15 +50,7 @@ def run_seed(seed: int, out: Path) -> Result:
     result.seconds = time.monotonic() - start
     if result.is_good():
         shutil.rmtree(root)
-    (out / f"seed-{seed}.json").write_text(json.dumps(asdict(result)))
     return result
-
-
-def stored(seed: int, out: Path) -> Result | None:
-    """None if the seed has not run, or meant another service then."""
-    path = out / f"seed-{seed}.json"
-    result = Result(**json.loads(path.read_text())) if path.exists() else None
-    return result if result and result.parts == generate(seed).words() else None
 
 
 def summarize(results: list[Result], out: Path) -> bool:
@@ -77,12 +68,9 @@ def summarize(results: list[Result], out: Path) -> bool:
     return not wrong and len(unknown) * 10 <= len(results)
 
 
-def passes(seeds: range, out: Path, is_repeating: bool) -> bool:
+def passes(seeds: range, out: Path) -> bool:
     results = []
     for seed in seeds:
-        result = stored(seed, out)
-        if not result or (is_repeating and not result.is_good()):
-            result = run_seed(seed, out)
-        print(result, flush=True)
-        results.append(result)
+        results.append(run_seed(seed, out))
+        print(results[-1], flush=True)
     return summarize(results, out)

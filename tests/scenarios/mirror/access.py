@@ -1,7 +1,8 @@
 """The target allows nothing that the source denies, a check that cannot run fails, and no secret is printed."""
 
 from harness.programs import attempt, binary
-from sites import NAME, TIMEOUT, Site, Sites, eventually
+from harness.waiting import TIMEOUT, eventually
+from sites import NAME, Site, Sites
 
 
 def acls(site: Site, permission: str) -> set[tuple[str, str]]:

@@ -5,7 +5,8 @@ from contextlib import closing
 
 from confluent_kafka import AcknowledgeType, Consumer, ShareConsumer, TopicPartition
 
-from sites import NAME, TIMEOUT, Copier, Site, Sites, eventually, numbered, send
+from harness.waiting import TIMEOUT, eventually
+from sites import NAME, Copier, Site, Sites, numbered, send
 
 GROUP = "app"
 RATE = "--rate 100KB"

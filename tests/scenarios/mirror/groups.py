@@ -8,7 +8,8 @@ from contextlib import closing
 from confluent_kafka import ShareConsumer
 
 from failovers import GROUP, Application
-from sites import NAME, TIMEOUT, Copier, Site, Sites, eventually, numbered, send, throughout
+from harness.waiting import TIMEOUT, eventually
+from sites import NAME, Copier, Site, Sites, numbered, send, throughout
 
 SHARE_SETTINGS = {
     "share.auto.offset.reset": "earliest",

@@ -2,8 +2,8 @@
 
 import time
 
-from harness.waiting import within
-from sites import NAME, ROUND, TIMEOUT, Site, Sites, eventually, numbered, send
+from harness.waiting import TIMEOUT, eventually, within
+from sites import NAME, ROUND, Site, Sites, numbered, send
 
 COMPACTED = "cleanup.policy=compact"
 

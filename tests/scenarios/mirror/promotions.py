@@ -2,7 +2,8 @@
 
 from confluent_kafka.admin import NewPartitions
 
-from sites import NAME, ROUND, TIMEOUT, Copier, Site, Sites, eventually, numbered, throughout
+from harness.waiting import TIMEOUT, eventually
+from sites import NAME, ROUND, Copier, Site, Sites, numbered, throughout
 
 FOLLOWING = {"orders": "following", "payments": "following"}
 PROMOTED = {"orders": "promoted", "payments": "promoted"}

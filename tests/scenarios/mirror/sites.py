@@ -1,42 +1,25 @@
 """Two small local clusters, their clients, and the copiers between them."""
 
-import json
-import os
-import re
 import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
-from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
 from confluent_kafka import Consumer, IsolationLevel, Message, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, OffsetSpec
+from confluent_kafka.admin import OffsetSpec
 
-from harness.local import LocalCluster
+from harness.cluster import Cluster, deliver
 from harness.programs import attempt, binary, write_properties
 from harness.records import read_to_end
-from harness.waiting import wait_until, within
+from harness.waiting import TIMEOUT, eventually, within
 
-# In seconds. Only a failing test waits this long.
-TIMEOUT = int(os.environ.get("JANUS_TEST_TIMEOUT", "120"))
 # In seconds. A copier looks for new topics and offsets at least every 10 s.
 ROUND = 12
 NAME = "standby"
 PASSWORD = "known-to-the-test"
-SETTINGS = [
-    "auto.create.topics.enable=false",
-    "broker.session.timeout.ms=20000",
-    "zookeeper.session.timeout.ms=18000",
-    "group.initial.rebalance.delay.ms=0",
-    "offsets.topic.num.partitions=1",
-    "transaction.state.log.num.partitions=1",
-    "share.coordinator.state.topic.num.partitions=1",
-]
-
-eventually = partial(wait_until, timeout=TIMEOUT)
 
 
 def throughout(seconds: float, what: str, holds: Callable[[], object]) -> None:
@@ -49,32 +32,16 @@ def numbered(numbers: Iterable[int]) -> list[str]:
 
 def send(producer: Producer, topic: str, keys: Iterable[str], size: int | None = 10) -> None:
     """Waits until all are acknowledged. Without a size, the records are tombstones."""
-    errors = []
-    for key in keys:
-        value = None if size is None else bytes(size)
-        producer.produce(topic, value, key, on_delivery=lambda error, _: errors.append(error))
-    assert producer.flush(TIMEOUT) == 0 and not any(errors), f"writes to {topic} were not acknowledged: {errors[:3]}"
+    deliver(producer, topic, ((it, None if size is None else bytes(size)) for it in keys))
 
 
-class Site(LocalCluster):
+class Site(Cluster):
     """A cluster, as its administrator sees it. A method without a partition means partition 0."""
 
-    def __init__(self, data: Path, mode: str) -> None:
-        super().__init__(data, f"--timeout={TIMEOUT}", timeout=3 * TIMEOUT)
-        self.mode = mode
-        self.client: dict[str, Any] = {}
+    settings = ("auto.create.topics.enable=false", "group.initial.rebalance.delay.ms=0")
 
     def up(self, *settings: str, brokers: int = 1, secure: bool = False) -> None:
-        options = f"--port 0 --mode {self.mode} --brokers {brokers} --controllers 1"
-        options += " --zookeepers 1" if self.mode == "zookeeper" else ""
-        self.start(options + " --secure" * secure + "".join(f" --set {it}" for it in [*SETTINGS, *settings]))
-        if secure:
-            properties = (self.data / "librdkafka.properties").read_text()
-            self.client = dict(re.findall(r"^([a-z.]+)=(.*)$", properties, re.MULTILINE))
-        self.client |= {"bootstrap.servers": self.bootstrap, "reconnect.backoff.max.ms": 500, "log_level": 0}
-
-    def json(self, words: str) -> Any:
-        return json.loads(self.janus(f"{words} -o json"))
+        super().up(brokers, *settings, secure=secure)
 
     def rejects(self, words: str, *reasons: str, timeout: int = 8) -> None:
         """The command exits with 1, and its message has all of `reasons`."""
@@ -103,10 +70,6 @@ class Site(LocalCluster):
         for flags in acls:
             self.janus(f"acls add --user {user} {flags}")
 
-    @cached_property
-    def admin(self) -> AdminClient:
-        return AdminClient(self.client)
-
     def topics(self) -> set[str]:
         return {it for it in self.admin.list_topics(timeout=TIMEOUT).topics if not it.startswith("__")}
 
@@ -114,10 +77,6 @@ class Site(LocalCluster):
         self.janus(f"topics create {topic} --partitions {partitions}" + "".join(f" --config {it}" for it in settings))
         if records:
             self.write(topic, numbered(range(records)))
-
-    def producer(self, config: dict[str, Any] | None = None) -> Producer:
-        """It writes one batch for each record."""
-        return Producer(self.client | {"enable.idempotence": True, "batch.num.messages": 1} | (config or {}))
 
     def write(self, topic: str, keys: Iterable[str], size: int | None = 10) -> None:
         send(self.producer({"batch.num.messages": 10}), topic, keys, size)
@@ -282,5 +241,4 @@ class Sites:
             for copier in self.copiers:
                 copier.kill()
         for site in (self.primary, self.standby):
-            site.attempt("kill all")
-            site.attempt("down")
+            site.close()

@@ -8,7 +8,8 @@ from pathlib import Path
 from subprocess import PIPE, Popen
 
 from harness.programs import location
-from sites import Site, Sites, eventually, send
+from harness.waiting import eventually
+from sites import Site, Sites, send
 
 JAVA = ("java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 FAILOVERS = 10

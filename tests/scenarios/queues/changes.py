@@ -10,7 +10,8 @@ from contextlib import closing
 
 from confluent_kafka import Consumer, Message, Producer, ShareConsumer
 
-from cluster import TIMEOUT, Queue, eventually
+from cluster import Queue
+from harness.waiting import TIMEOUT, eventually
 
 KILLS = 15
 

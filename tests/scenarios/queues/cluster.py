@@ -1,35 +1,16 @@
 """A local cluster with the topic `jobs` and the share group `workers`."""
 
 import json
-import os
 import re
 from collections.abc import Iterable
-from contextlib import ExitStack
-from functools import partial
-from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
 from confluent_kafka import AcknowledgeType, Message, Producer, ShareConsumer
 
-from harness.local import LocalCluster
+from harness.cluster import Cluster, deliver
 from harness.records import read_to_end
-from harness.waiting import wait_until
-
-# In seconds. Only a failing test waits this long.
-TIMEOUT = int(os.environ.get("JANUS_TEST_TIMEOUT", "90"))
-SETTINGS = [
-    "auto.create.topics.enable=false",
-    "group.initial.rebalance.delay.ms=0",
-    "group.share.min.heartbeat.interval.ms=200",
-    "group.share.heartbeat.interval.ms=200",
-    "group.share.assignment.interval.ms=0",
-    "offsets.topic.num.partitions=3",
-    "transaction.state.log.num.partitions=1",
-    "share.coordinator.state.topic.num.partitions=3",
-]
-
-eventually = partial(wait_until, timeout=TIMEOUT, interval=0.05)
+from harness.waiting import TIMEOUT, eventually
 
 
 class Worker:
@@ -45,7 +26,7 @@ class Worker:
     def take(self) -> list[Message]:
         """Waits for records, and holds them."""
         taken = []
-        eventually("records", lambda: taken.extend(self.poll()) or taken)
+        eventually("records", lambda: taken.extend(self.poll()) or taken, interval=0.05)
         return taken
 
     def finish(self, jobs: list[Message], rejected: Iterable[int] = ()) -> None:
@@ -66,20 +47,20 @@ class Worker:
         self.consumer.close()
 
 
-class Queue(LocalCluster):
-    def __init__(self, data: Path, mode: str) -> None:
-        super().__init__(data, f"--timeout={TIMEOUT}", timeout=3 * TIMEOUT)
-        self.mode, self.cleanup = mode, ExitStack()
+class Queue(Cluster):
+    settings = (
+        "auto.create.topics.enable=false",
+        "group.initial.rebalance.delay.ms=0",
+        "group.share.min.heartbeat.interval.ms=200",
+        "group.share.heartbeat.interval.ms=200",
+        "group.share.assignment.interval.ms=0",
+        "offsets.topic.num.partitions=3",
+        "share.coordinator.state.topic.num.partitions=3",
+    )
 
     def up(self, brokers: int, *settings: str) -> None:
-        options = f"--port 0 --mode {self.mode} --brokers {brokers} --controllers 1"
-        options += " --zookeepers 1" if self.mode == "zookeeper" else ""
-        self.start(options + "".join(f" --set {it}" for it in [*SETTINGS, *settings]))
-        self.client = {"bootstrap.servers": self.bootstrap, "log_level": 0}
+        super().up(brokers, *settings)
         self.configure("share.auto.offset.reset=earliest")
-
-    def json(self, words: str) -> Any:
-        return json.loads(self.janus(f"{words} -o json"))
 
     def configure(self, settings: str) -> None:
         self.janus(f"config set group workers {settings}")
@@ -96,10 +77,7 @@ class Queue(LocalCluster):
         eventually("the move", lambda: all(it["leader"] == replicas[0] for it in self.partitions(topic)))
 
     def write(self, values: Iterable[object], topic: str = "jobs") -> None:
-        producer, errors = Producer(self.client | {"message.max.bytes": 2 << 20}), []
-        for value in values:
-            producer.produce(topic, str(value), on_delivery=lambda error, _: errors.append(error))
-        assert producer.flush(TIMEOUT) == 0 and not any(errors), errors[:3]
+        deliver(Producer(self.client | {"message.max.bytes": 2 << 20}), topic, ((None, str(it)) for it in values))
 
     def read(self, topic: str) -> list[Message]:
         return list(read_to_end(self.client | {"group.id": "reader", "fetch.wait.max.ms": 50}, topic, [0]))

@@ -2,7 +2,8 @@
 
 from confluent_kafka import Message
 
-from cluster import Queue, eventually
+from cluster import Queue
+from harness.waiting import eventually
 
 ENABLED = "errors.deadletterqueue.group.enable=true"
 DEAD_LETTERS = "errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true"

@@ -1,53 +1,16 @@
 """Follows docs/security/migration.md under load, then rotates the authority, the certificates and the secret."""
 
 import hmac
-import itertools
-import threading
 from collections.abc import Callable
 from pathlib import Path
 
-from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 
-from libraries import kcat
+from harness.load import Load
 from pki import PASSWORD, authority, issue, replace
 from secured import create_topic, librdkafka
 from servers import AUTHORIZER, PROTOCOLS, STORES, ZOOKEEPER_LOGIN, ZOOKEEPER_TLS, ManualCluster, Server, eventually
 from wire import SASL_AUTHENTICATION_FAILED, Connection, Framed, check_znodes_are_protected
-
-NUMBERS = itertools.count()
-
-
-class Load(threading.Thread):
-    """An idempotent producer that writes consecutive numbers to all partitions."""
-
-    def __init__(self, config: dict[str, str]) -> None:
-        super().__init__(daemon=True)
-        backoff = {"reconnect.backoff.max.ms": 500}
-        self.producer = Producer({**config, **backoff, "enable.idempotence": True, "log_level": 0})
-        self.results: list[object] = []
-        self.sent = 0
-        self.stopping = threading.Event()
-        self.start()
-
-    def run(self) -> None:
-        while not self.stopping.wait(0.05):
-            for number in itertools.islice(NUMBERS, 30):
-                self.producer.produce("orders", str(number), partition=number % 3, on_delivery=self.record)
-                self.sent += 1
-            self.producer.poll(0)
-
-    def record(self, error: object, _: object) -> None:
-        self.results.append(error)
-
-    def progress(self) -> None:
-        target = self.sent + 30
-        eventually("new writes to be acknowledged", lambda: len(self.results) >= target)
-
-    def finish(self) -> None:
-        self.stopping.set()
-        self.join()
-        assert self.producer.flush(60) == 0 and self.results == [None] * self.sent
 
 
 class Migration:
@@ -61,14 +24,14 @@ class Migration:
         cluster.start()
         self.client = librdkafka(cluster.brokers[0], "PLAINTEXT")
         create_topic(self.client, 3, 2)
-        self.load = Load(self.client)
+        self.load = Load(lambda: self.client, 3)
 
     def settle(self) -> None:
         def total(name: str) -> float:
             return sum(sum(it.metrics(f"replicamanager_{name}")) for it in self.cluster.brokers)
 
         eventually("full ISRs", lambda: total("leadercount") == 3 and total("underreplicatedpartitions") == 0)
-        self.load.progress()
+        self.load.continues()
 
     def roll(self, servers: list[Server], changes: dict[str, str], *listeners: str) -> None:
         print("rolling restart:", *changes, *listeners)
@@ -93,8 +56,7 @@ class Migration:
         admin.alter_user_scram_credentials([user])["alice"].result()
         del admin
         self.client = librdkafka(cluster.brokers[0], "SASL_SSL", "SCRAM-SHA-512") | {"ssl.ca.location": "both.crt"}
-        previous, self.load = self.load, Load(self.client)
-        previous.finish()
+        self.load.continues()
         self.roll(cluster.servers, AUTHORIZER | {"janus.metrics.ssl.enable": "true"})
         self.roll(cluster.brokers, {}, "SSL", "SASL_SSL")
 
@@ -138,9 +100,7 @@ def migrate(cluster: ManualCluster) -> None:
     migration.secure()
     migration.rotate()
     migration.load.finish()
-    stored = sorted(map(int, kcat(migration.client, "-C -e").split()))
-    assert stored == list(range(next(NUMBERS)))
-    print(f"{len(stored)} records, none lost, duplicated or failed")
+    migration.load.verify()
     for controller in cluster.controllers:
         plaintext = Framed(controller.ports["CONTROLLER"])
         plaintext.socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")

@@ -4,11 +4,12 @@ import select
 import urllib.error
 
 import secured
+from harness.logs import expect_errors
 from harness.programs import attempt, binary, write_properties
 from pki import PASSWORD, Provider, run
 from revocation import FETCH, log_in
 from schemas import Content
-from servers import AUTHORIZER, STORES, ManualCluster, Server, eventually
+from servers import AUTHORIZER, STORES, ZOOKEEPER_LOGIN, ManualCluster, Server, eventually
 from wire import METADATA, Connection, request, sized
 
 LISTENER = "SASL_PLAINTEXT"
@@ -48,6 +49,7 @@ def is_refused(broker: Server, changes: dict[str, str]) -> bool:
 
 
 def weaker_broker(cluster: ManualCluster) -> None:
+    expect_errors("access_rules_differ")
     cluster.plan(1, 2)
     first, second = cluster.brokers
     for server in cluster.servers:
@@ -62,7 +64,7 @@ def weaker_broker(cluster: ManualCluster) -> None:
         }
     cluster.start()
     write_login()
-    for words in ("topics create orders", "topics move orders --to 2", "acls add --user eve --operation read --group g"):
+    for words in ("topics create orders", "topics move orders --to 2", "acls add --user e --operation read --group g"):
         assert (done := janus(first, words)).returncode == 0, done.stderr
     assert janus(first, "produce orders", stdin="salary\n").returncode == 0
     assert not bob_reads(second)
@@ -94,6 +96,7 @@ def weaker_broker(cluster: ManualCluster) -> None:
     assert status_without_token(second, "metrics") == 200
     first.restart(AUTHORIZER)
     assert not is_refused(second, {}), "not every broker has the authorizer yet"
+    eventually("the difference in the status", lambda: "ACLs deny on broker 1" in janus(first, "status -o json").stdout)
     second.restart(AUTHORIZER)
     assert not bob_reads(second) and is_refused(second, {"authorizer.class.name": ""})
 
@@ -124,6 +127,7 @@ def missing_client_authentication(cluster: ManualCluster) -> None:
 
 def listeners_without_a_login(cluster: ManualCluster) -> None:
     """An ACL for every user would also admit an anonymous one."""
+    expect_errors("access_rules_differ")
     cluster.plan(1, 1)
     [controller], [broker] = cluster.controllers, cluster.brokers
     for server in cluster.servers:
@@ -150,6 +154,18 @@ def listeners_without_a_login(cluster: ManualCluster) -> None:
     controller.settings |= {"authorizer.class.name": "", "janus.cluster.secret.optional": "true"}
     refused = attempt(binary("janus-controller"), controller.write_config(), timeout=60)
     assert refused.returncode == 1 and "the cluster enforces ACLs" in refused.stderr, refused.stderr
+
+
+def missing_znode_acls(cluster: ManualCluster) -> None:
+    cluster.mode = "zookeeper"
+    cluster.plan(1, 0)
+    [controller] = cluster.controllers
+    controller.settings |= ZOOKEEPER_LOGIN | {"zookeeper.set.acl": "true"}
+    cluster.start()
+    controller.stop()
+    controller.settings["zookeeper.set.acl"] = ""
+    refused = attempt(binary("janus-controller"), controller.write_config(), timeout=30)
+    assert refused.returncode == 2 and "set zookeeper.set.acl=true" in refused.stderr, refused.stderr
 
 
 def missing_issuer(cluster: ManualCluster) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness.programs import binary, write_properties
-from harness.waiting import within
+from harness.waiting import TIMEOUT, within
 from pki import PASSWORD, authority, issue, replace, run
 
 CLUSTER_ID = "5L6g3nShT-eMCtK--X86sw"
@@ -56,7 +56,7 @@ def eventually(what: str, holds: Callable[[], object]) -> None:
             last = error
             return False
 
-    assert within(60, probe, interval=0.1), f"timed out waiting for {what}: {last}"
+    assert within(TIMEOUT, probe, interval=0.1), f"timed out waiting for {what}: {last}"
 
 
 class Server:
@@ -97,7 +97,7 @@ class Server:
     def stop(self) -> None:
         assert self.process
         self.process.terminate()
-        assert self.process.wait(60) == 0
+        assert self.process.wait(TIMEOUT) == 0
 
     def restart(self, changes: dict[str, str]) -> None:
         self.stop()
@@ -112,7 +112,7 @@ class Server:
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), https)
         token = hashlib.sha256(b"janus-metrics:" + Path("secret").read_bytes()).hexdigest()
         opener.addheaders = [("Authorization", f"Bearer {token}")] * with_token
-        with opener.open(f"{scheme}://{self.address('METRICS')}/{page}", timeout=30) as response:
+        with opener.open(f"{scheme}://{self.address('METRICS')}/{page}", timeout=TIMEOUT) as response:
             return str(response.read().decode())
 
     def metrics(self, *parts: str) -> list[float]:
@@ -195,7 +195,7 @@ class ManualCluster:
 
         eventually("ZooKeeper", accepts)
 
-    def stop(self) -> None:
+    def close(self) -> None:
         for process in filter(None, [*(server.process for server in self.servers), self.zookeeper]):
             process.kill()
             process.wait()

@@ -69,7 +69,9 @@ def compare_znodes(cluster, page):
     return changes
 
 
-def check_store(cluster, mode):
+def store_page(cluster):
+    mode = cluster.mode
+    cluster.start(f"--mode {mode} --port 0")
     with console("--data", cluster.data) as url, chromium() as page:
         page.open(f"{url}#mode")
 
@@ -126,8 +128,8 @@ def read_store(*options):
             return response.read().decode()
 
 
-def check_secrets(cluster):
-    """`cluster` must be secure."""
+def secrets_page(cluster):
+    cluster.start(f"--mode {cluster.mode} --port 0 --secure")
     for topic in ("orders", "salaries"):
         cluster.janus(f"topics create {topic} --partitions 1 --config retention.ms=987654321")
     cluster.janus("users create viewer", stdin="viewer-password\n")

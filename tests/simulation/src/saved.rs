@@ -41,12 +41,14 @@ fn run_saved_scenario(
         _ => campaign.run_history(worker, &name, &history)?,
     };
     match history.expectation {
-        Some(ExpectedResult::FailsUntil(reason)) if played.passed => {
+        Some(ExpectedResult::FailsUntil { .. }) if played.passed => {
             played.passed = false;
-            played.text +=
-                &format!("{name}: FAILED obsolete: remove its line \"fails until {reason}\"\n");
+            played.text += &format!("{name}: FAILED obsolete: remove its line \"fails with\"\n");
         }
-        Some(ExpectedResult::FailsUntil(reason)) if played.is_violation() => {
+        Some(ExpectedResult::FailsUntil { symptom, reason })
+            if played.is_violation()
+                && played.failure_message().is_some_and(|it| it.starts_with(&symptom)) =>
+        {
             played.passed = true;
             played.text = format!(
                 "{name}: is known to fail until {reason}\n  {}\n",

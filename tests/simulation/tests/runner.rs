@@ -108,7 +108,7 @@ fn an_empty_or_inconclusive_run_does_not_pass() {
         1,
         &["2 of 2 failed"],
     );
-    run.write_scenario("fixed", "fails until it is fixed");
+    run.write_scenario("fixed", "fails with loss until it is fixed");
     run.run_and_assert_output("play fixed", 1, &["fixed: FAILED obsolete"]);
     run.run_and_assert_output("play fixed --time-limit 0", 1, &["fixed: FAILED timeout"]);
     run.write_scenario("calm", "reaches unclean");

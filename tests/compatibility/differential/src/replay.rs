@@ -40,6 +40,7 @@ impl ComparisonReport {
     ) -> Result<()> {
         session.begin_case(case.seed)?;
         self.recorded += case.request_count();
+        let mut earlier = BTreeSet::new();
         for (index, (step, expected)) in case.steps.iter().enumerate() {
             let result = session.execute(step);
             let failed = result.is_err();
@@ -52,11 +53,12 @@ impl ComparisonReport {
                 self.identical += usize::from(found.is_empty());
             }
             for difference in &found {
-                self.count_difference(difference, || {
+                self.count_difference(difference, &earlier, || {
                     let (seed, step) = (case.seed, json!(step));
                     format!("{difference}\n  seed {seed}, step {index}: {step}\n  Kafka: {expected}\n  Janus: {actual}")
                 });
             }
+            earlier.extend(api);
             if failed
                 || found.iter().any(|it| api.is_none_or(|api| causes_state_divergence(api, it)))
             {
@@ -66,8 +68,19 @@ impl ComparisonReport {
         Ok(())
     }
 
-    fn count_difference(&mut self, difference: &str, example: impl FnOnce() -> String) {
-        if let Some((_, count)) = self.documented.iter_mut().find(|it| matches(&it.0, difference)) {
+    /// `earlier` has the APIs that the episode has used before.
+    fn count_difference(
+        &mut self,
+        difference: &str,
+        earlier: &BTreeSet<&str>,
+        example: impl FnOnce() -> String,
+    ) {
+        let applies =
+            |line: &str| match line.strip_prefix("after ").and_then(|it| it.split_once(": ")) {
+                Some((api, pattern)) => earlier.contains(api) && matches(pattern, difference),
+                None => matches(line, difference),
+            };
+        if let Some((_, count)) = self.documented.iter_mut().find(|it| applies(&it.0)) {
             *count += 1;
             return;
         }

@@ -1,9 +1,9 @@
-//! Backups to the S3 server of `make tiered`.
+//! Backups to the S3 server of `make run NAME=tiered`.
 
 use std::fs;
 
 use serde_json::Value;
-use tests::{Cluster, Program, SHORT_TIMEOUTS, eventually, with_cluster, with_cluster_in_any_mode};
+use tests::{Cluster, Program, SHORT_TIMEOUTS, eventually, with_cluster};
 
 use super::{MACHINES, consume, lose_ensemble, lose_servers, produce};
 
@@ -11,7 +11,7 @@ const SETTINGS: [&str; 2] = [SHORT_TIMEOUTS, "offsets.topic.num.partitions=2"];
 
 pub(crate) fn variable(name: &str) -> String {
     let name = format!("JANUS_TEST_S3_{name}");
-    std::env::var(&name).unwrap_or_else(|_| panic!("{name} is not set; run `make tiered`"))
+    std::env::var(&name).unwrap_or_else(|_| panic!("{name} is not set; run `make run NAME=tiered`"))
 }
 
 fn url(cluster: &Cluster) -> String {
@@ -54,7 +54,7 @@ fn back_up(cluster: &Cluster, number: i64) -> Value {
 }
 
 #[test]
-#[ignore = "make tiered"]
+#[ignore = "needs S3"]
 fn a_topic_and_a_cluster_are_restored_from_s3_with_credentials_that_only_read() {
     with_cluster(&SETTINGS, |cluster| {
         cluster.create_topic("orders", 1, &[]);
@@ -105,9 +105,9 @@ fn a_topic_and_a_cluster_are_restored_from_s3_with_credentials_that_only_read() 
 }
 
 #[test]
-#[ignore = "make tiered"]
+#[ignore = "needs S3"]
 fn wrong_credentials_a_concurrent_run_and_a_killed_one_spoil_no_backup() {
-    with_cluster_in_any_mode(&SETTINGS, |cluster| {
+    with_cluster(&SETTINGS, |cluster| {
         cluster.create_topic("orders", 1, &[]);
         produce(cluster, "orders", 0..10);
         let error = reading(cluster, "backup --list").run().expect_failure(1);

@@ -63,13 +63,13 @@ fn compacted_offset(machines: &Machines, number: usize) -> String {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_deployment_in_raft_mode_is_restored_on_new_machines() {
     with_secured_machines_in(Mode::Raft, back_up_destroy_and_restore);
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_deployment_in_zookeeper_mode_is_restored_on_new_machines() {
     with_secured_machines_in(Mode::ZooKeeper, back_up_destroy_and_restore);
 }

@@ -89,7 +89,7 @@ fn settings_and_a_disk_are_installed_without_losing_edits() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_removed_broker_stays_away_and_a_certificate_is_renewed() {
     with_secured_machines_in(Mode::Raft, |machines| {
         let janus = |words: &str| machines.janus(words).run_successfully();
@@ -123,7 +123,7 @@ fn soak_a_removed_broker_stays_away_and_a_certificate_is_renewed() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_machine_is_replaced_after_the_controllers_and_the_mode_have_changed() {
     with_secured_machines_in(Mode::Raft, |machines| {
         let janus = |words: &str| machines.janus(words).run_successfully();

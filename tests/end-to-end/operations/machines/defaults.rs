@@ -103,67 +103,67 @@ fn three_brokers_from_files_lose_nothing() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_three_brokers_from_files_lose_nothing() {
     nothing_is_lost(Way::Files, 3, &[1, 2, 3]);
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_one_local_broker_loses_nothing() {
     nothing_is_lost(Way::Up, 1, &[]);
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_three_local_brokers_lose_nothing() {
     nothing_is_lost(Way::Up, 3, &[1, 2, 3]);
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_one_broker_with_zookeeper_loses_nothing() {
     nothing_is_lost(Way::UpWithZooKeeper, 1, &[]);
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_three_brokers_with_zookeeper_lose_nothing() {
     nothing_is_lost(Way::UpWithZooKeeper, 3, &[1, 2, 3]);
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_one_upgraded_broker_loses_nothing() {
     nothing_is_lost(Way::Upgraded, 1, &[]);
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_three_upgraded_brokers_lose_nothing() {
     nothing_is_lost(Way::Upgraded, 3, &[1]);
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_one_deployed_broker_loses_nothing() {
     nothing_is_lost(Way::Deploy, 1, &[]);
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_three_deployed_brokers_lose_nothing() {
     nothing_is_lost(Way::Deploy, 3, &[1, 2, 3]);
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_one_container_loses_nothing() {
     nothing_is_lost(Way::Image, 1, &[]);
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_three_containers_lose_nothing() {
     nothing_is_lost(Way::Image, 3, &[1, 2, 3]);
 }

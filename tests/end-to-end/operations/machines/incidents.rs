@@ -184,7 +184,7 @@ fn lost_store_with_restarted_brokers() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_lost_ensemble_with_restarted_brokers() {
     with_operator(Mode::ZooKeeper, lose_and_recover_store);
 }
@@ -210,7 +210,7 @@ fn lose_and_recover_store(operator: &Operator<'_>) {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_lost_quorum_with_running_and_with_restarted_brokers() {
     with_operator(Mode::Raft, |operator| {
         // The runbook starts all controllers, and says that those without a disk exit again.
@@ -224,7 +224,7 @@ fn soak_lost_quorum_with_running_and_with_restarted_brokers() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_lost_disk_lost_password_and_lost_machines() {
     with_operator(Mode::Raft, |operator| {
         operator.lose_disks(&[2], BROKER);
@@ -248,7 +248,7 @@ fn soak_lost_disk_lost_password_and_lost_machines() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_lost_store_without_a_copy() {
     with_operator(Mode::Raft, |operator| {
         operator.lose_disks(ALL, CONTROLLER);

@@ -37,7 +37,7 @@ fn wait_for_overdue_brokers(machines: &Machines, is_overdue: bool) {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_deployment_gets_and_loses_a_backup_timer() {
     with_secured_machines_in(Mode::Raft, |machines| {
         let shell = |script: &str| machines.shell(1, script);

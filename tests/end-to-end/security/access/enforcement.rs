@@ -9,7 +9,7 @@ use kafka::ErrorCode;
 use kafka::messages::{FetchRequest, FetchResponse};
 use metadata::control::TopicSelector;
 use metadata::{Command, ControlError, codec};
-use tests::{Cluster, with_cluster, with_cluster_in_any_mode};
+use tests::{Cluster, with_cluster};
 use tonic::Code;
 
 use super::{
@@ -24,7 +24,7 @@ fn partition_error(response: FetchResponse) -> ErrorCode {
 
 #[test]
 fn a_fetch_session_and_a_replica_id_cannot_be_used_by_another_client() {
-    with_cluster_in_any_mode(&[SMALL], |cluster| {
+    with_cluster(&[SMALL], |cluster| {
         cluster.janus_json("topics create orders");
         let (owner, other) = (&mut connect(cluster), &mut connect(cluster));
         let session_id = call(
@@ -167,7 +167,7 @@ fn denials_are_escaped_and_rate_limited(cluster: &Cluster) {
 
 #[test]
 fn audit_only_mode_logs_and_allows() {
-    with_cluster_in_any_mode(&[SMALL, AUTHORIZER, "janus.authorizer.audit.only=true"], |cluster| {
+    with_cluster(&[SMALL, AUTHORIZER, "janus.authorizer.audit.only=true"], |cluster| {
         cluster.janus_json("topics create orders");
         assert_eq!(cluster.janus_json("topics list")[0]["name"], "orders");
         assert_eq!(

@@ -134,7 +134,7 @@ fn credentials_are_not_written_to_an_unsecured_zookeeper() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_everything_survives_a_recovery_and_an_import() {
     let settings = ["--brokers 1", AUTHORIZER, SUPER_USER, UNPROTECTED];
     with_cluster(&settings, |cluster| {
@@ -251,7 +251,7 @@ fn take_over_from_kafka(
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_security_znodes_are_compatible_with_kafka_in_both_directions() {
     let (directory, runtime) =
         (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());

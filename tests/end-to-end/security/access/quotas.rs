@@ -65,8 +65,8 @@ fn every_quota_throttles() {
 }
 
 #[test]
-#[ignore = "make soak"]
-fn soak_quotas_hold_within_ten_percent_over_thirty_seconds() {
+#[ignore = "timed"]
+fn timed_quotas_hold_within_ten_percent_over_thirty_seconds() {
     const TIME: Duration = Duration::from_secs(30);
     type Work<'a> = &'a (dyn Fn(&mut TcpStream) -> usize + Sync);
     with_cluster(&[SMALL, "controller.quota.window.num=1"], |cluster| {

@@ -40,7 +40,7 @@ fn migrate(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_server_that_is_rolled_in_below_the_floor_exits_and_the_previous_release_returns() {
     let (old, new) = (released(), binaries());
     for level in [1, FLOOR - 1] {
@@ -77,7 +77,7 @@ fn soak_a_server_that_is_rolled_in_below_the_floor_exits_and_the_previous_releas
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_the_previous_release_returns_until_the_migration_which_adopts_kafkas_acls() {
     let old = released();
     let settings = ["--feature janus.version=2", "janus.zookeeper.ignored.metadata=acls"];
@@ -109,7 +109,7 @@ fn soak_the_previous_release_returns_until_the_migration_which_adopts_kafkas_acl
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_restored_store_of_level_1_is_recovered_instead_of_migrated() {
     let old = released();
     with_cluster_of_release(&old, &["--feature janus.version=1"], |cluster| {
@@ -143,7 +143,7 @@ fn soak_a_restored_store_of_level_1_is_recovered_instead_of_migrated() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_a_mode_switch_of_the_previous_release_is_aborted_before_the_migration() {
     let old = released();
     let settings = ["--feature janus.version=4", "broker.session.timeout.ms=600000"];

@@ -2,14 +2,13 @@
 
 use std::path::PathBuf;
 
-use tests::{Cluster, Mode, eventually, with_cluster_of_release};
+use tests::{Cluster, eventually, with_cluster_of_release};
 
 use crate::operations::default_replication::{
     add_min_isr_to_file, assert_rejects_writes_without, isr_sizes, use_coordinators,
     wait_for_min_isr,
 };
 use crate::protocol::zero_copy;
-use crate::storage::durability::run_python_scenario;
 
 fn previous_release() -> PathBuf {
     std::env::var_os("JANUS_RELEASED_BIN_DIR").expect("JANUS_RELEASED_BIN_DIR is set").into()
@@ -21,7 +20,7 @@ fn finalize(cluster: &Cluster) {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_an_upgraded_single_broker_grows_to_three_replicas() {
     let old = previous_release();
     with_cluster_of_release(&old, &["--brokers 1", "--controllers 1"], |cluster| {
@@ -67,7 +66,7 @@ fn soak_an_upgraded_single_broker_grows_to_three_replicas() {
 }
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_an_upgraded_deployment_never_serves_a_corrupt_record() {
     let expiration = format!("{}=600000", zero_copy::CHECK_EXPIRATION);
     let settings = ["--controllers 1", &expiration, zero_copy::NO_TAIL_CACHE];
@@ -75,32 +74,4 @@ fn soak_an_upgraded_deployment_never_serves_a_corrupt_record() {
         cluster.janus_json("restart all");
         zero_copy::assert_corruption_is_repaired_and_not_served(cluster);
     });
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_as_root_an_upgraded_broker_survives_the_write_errors_of_another_program() {
-    run_python_scenario(&[Mode::Raft], "write_errors_of_another_program@upgraded");
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_a_move_keeps_the_records_that_only_followers_have() {
-    run_python_scenario(&Mode::ALL, "move_after_wrong_clock@upgraded");
-}
-
-#[test]
-#[ignore = "make soak"]
-fn soak_as_root_no_single_server_decides_what_is_deleted_during_and_after_an_upgrade() {
-    for scenario in [
-        "wrong_clocks",
-        "new_broker_with_an_empty_file",
-        "tier_and_a_missing_line",
-        "follower_behind_larger_records",
-        "move_after_deleting_all_records",
-    ] {
-        for stage in ["mixed", "upgraded"] {
-            run_python_scenario(&[Mode::Raft], &format!("{scenario}@{stage}"));
-        }
-    }
 }

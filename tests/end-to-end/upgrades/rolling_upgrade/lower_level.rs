@@ -10,7 +10,7 @@ use super::{BROKERS, CONTROLLERS, FREQUENT_SNAPSHOTS, Operator, SNAPSHOT_COMMITS
 use crate::support::load::{assert_no_violations, under_load};
 
 #[test]
-#[ignore = "make soak"]
+#[ignore = "slow"]
 fn soak_servers_of_the_previous_release_block_finalizing_and_are_then_locked_out() {
     let old = std::env::var_os("JANUS_RELEASED_BIN_DIR").expect("JANUS_RELEASED_BIN_DIR is set");
     let (old, new) = (PathBuf::from(old), binaries());

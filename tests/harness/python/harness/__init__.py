@@ -1,1 +1,1 @@
-"""What the Python test programs share. Only `records` needs more than the standard library."""
+"""What the Python test programs share. Only `cluster`, `load` and `records` need more than the standard library."""

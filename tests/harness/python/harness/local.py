@@ -5,13 +5,15 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from harness import logs
 from harness.programs import attempt, binary, run
+from harness.waiting import TIMEOUT
 
 
 class LocalCluster:
     """Every `janus` command gets `options`, and is killed after `timeout` seconds."""
 
-    def __init__(self, data: Path, *options: str, timeout: float = 600) -> None:
+    def __init__(self, data: Path, *options: str, timeout: float = 5 * TIMEOUT) -> None:
         self.data, self.timeout, self.bootstrap = data, timeout, ""
         self.command = (binary("janus"), "--data", data, *options)
 
@@ -31,3 +33,4 @@ class LocalCluster:
             yield
         finally:
             self.janus("down")
+        logs.check(self.data)

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from harness.waiting import TIMEOUT
+
 Properties = dict[str, str]
 
 
@@ -20,7 +22,7 @@ def binary(name: str) -> Path:
     return location("JANUS_BIN_DIR") / name
 
 
-def attempt(*command: str | Path, stdin: str | bytes = "", cwd: Path | None = None, timeout: float = 600):
+def attempt(*command: str | Path, stdin: str | bytes = "", cwd: Path | None = None, timeout: float = 5 * TIMEOUT):
     """Runs a program that may fail. Its output has the type of `stdin`."""
     is_text = isinstance(stdin, str)
     return subprocess.run(command, input=stdin, cwd=cwd, capture_output=True, text=is_text, timeout=timeout)

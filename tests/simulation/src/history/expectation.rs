@@ -15,7 +15,11 @@ pub const SCHEDULES: u64 = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExpectedResult {
     /// The history fails. The text describes the missing fix.
-    FailsUntil(String),
+    FailsUntil {
+        /// How the message of the failure begins.
+        symptom: String,
+        reason: String,
+    },
     /// The history passes, and fails the check `kind` once the mutant is enabled.
     Detects { mutant: String, kind: String },
     /// The history passes, and its run covers at least one event of this fault family.
@@ -34,8 +38,12 @@ impl ExpectedResult {
     pub(super) fn read(first: &str, words: &mut LineParser<'_>) -> Result<Self, String> {
         Ok(match first {
             "fails" => {
-                words.expect("until")?;
-                Self::FailsUntil(words.rest())
+                words.expect("with")?;
+                let rest = words.rest();
+                let (symptom, reason) = rest
+                    .split_once(" until ")
+                    .ok_or("expected `fails with SYMPTOM until REASON`")?;
+                Self::FailsUntil { symptom: symptom.into(), reason: reason.into() }
             }
             "detects" => {
                 let mutant: String = words.read()?;
@@ -52,7 +60,9 @@ impl ExpectedResult {
 impl Display for ExpectedResult {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::FailsUntil(reason) => write!(f, "fails until {reason}"),
+            Self::FailsUntil { symptom, reason } => {
+                write!(f, "fails with {symptom} until {reason}")
+            }
             Self::Detects { mutant, kind } => write!(f, "detects {mutant} as {kind}"),
             Self::Reaches(family) => write!(f, "reaches {family}"),
         }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! # The end goes back when a leader dies.
-//! fails until ListOffsets waits for the high watermark of the epoch
+//! fails with offsets until ListOffsets waits for the high watermark of the epoch
 //! seed 7
 //! controllers 1
 //! set log.cleaner.backoff.ms 1000
