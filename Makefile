@@ -8,6 +8,7 @@ export CARGO_TARGET_DIR ?= $(CURDIR)/target
 export __CARGO_DEFAULT_LIB_METADATA = janus
 # The commit that the programs report as their build.
 export JANUS_BUILD ?= $(shell git rev-parse --short HEAD 2>/dev/null)
+CACHE = $(HOME)/.cache/janus
 PREFIX ?= /usr/local
 MODE ?= raft
 
@@ -60,8 +61,8 @@ test: ## Run the crate tests, a history of each family and the main end-to-end t
 	@$(MAKE) --no-print-directory --jobs tools-clients build-tests
 	@$(STAGES) main-histories main-tests
 
-test-all: ## Run `make test`, lint and all other tests
-	@$(STAGES) test test-rest test-slow
+test-all: ## Run `make test`, lint, the simulation and all other tests that are not slow
+	@$(STAGES) test test-rest simulation e2e lifetime-scripts
 
 ci: ## Run `make demo` and `make test` in a clean Debian root, and then lint and the quicker tests (root)
 	.ci/run
@@ -75,8 +76,8 @@ fix: ## Format the code
 shell: tools ## Start a shell in which cargo uses the same build as make
 	@env -u MAKEFLAGS -u JANUS_BUILD $(if $(filter file,$(origin CARGO_TARGET_DIR)),-u CARGO_TARGET_DIR) "$${SHELL:-sh}"
 
-include tests/tests.mk tests/setup/tools.mk tests/lint/lint.mk tests/soak.mk tests/compatibility/compatibility.mk \
-    tests/platforms/platforms.mk tests/measurements.mk deploy/deploy.mk
+include tests/tests.mk tests/setup/tools.mk tests/lint/lint.mk tests/release/release.mk tests/measurements.mk \
+    deploy/deploy.mk
 
 # No target is a file.
 .PHONY: $(shell sed -n 's/^\([a-z][a-z0-9-]*\):.*/\1/p' $(MAKEFILE_LIST))

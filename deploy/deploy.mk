@@ -12,16 +12,17 @@ tools: own-build
 
 ##@ Release
 
-# See docs/internals/releasing.md. FLAGS='--only fuzz mirror' runs only those checks, and FLAGS=--only prints the table.
-RELEASE_RESULTS ?= $(HOME)/.cache/janus/release-check
-release-check: tools-python ## Run every check of a release, for many hours; resumes (root, Go, micromamba, network)
-	@deploy/setup/packages git
-	@python3 -B tests/release/check.py $(RELEASE_RESULTS) $(FLAGS)
-
 PACKAGES ?= target/packages
 HOST_ARCHITECTURE = $(shell dpkg --print-architecture)
 ARCHITECTURES ?= $(sort $(HOST_ARCHITECTURE) arm64)
 PROGRAMS = $(CARGO_TARGET_DIR)/programs
+TARBALL = $(PACKAGES)/janus-$(VERSION)-linux-$(shell uname -m).tar.gz
+DEBIAN_PACKAGE = $(PACKAGES)/janus-streaming_$(VERSION)_$(HOST_ARCHITECTURE).deb
+# With this, the checks of one build share its packages.
+PACKAGED = $(PACKAGES)/.built-$(JANUS_BUILD)
+$(PACKAGED):
+	$(MAKE) package
+
 package: tools ## Build tarballs and Debian packages for ARCHITECTURES in PACKAGES
 	@deploy/setup/packages binutils dpkg
 	for architecture in $(sort $(HOST_ARCHITECTURE) $(ARCHITECTURES)); do \
@@ -29,6 +30,7 @@ package: tools ## Build tarballs and Debian packages for ARCHITECTURES in PACKAG
 	    deploy/packages/build $$architecture $(PROGRAMS)/$$architecture $(PROGRAMS)/$(HOST_ARCHITECTURE)/janus \
 	        $(PACKAGES) || exit 1; \
 	done
+	rm -f $(PACKAGES)/.built-* && touch $(PACKAGED)
 
 ENGINE ?= docker
 image: ## Build the container image with ENGINE, and save it in PACKAGES
@@ -44,7 +46,8 @@ release: ## Audit, build and test the files of a release (root, network)
 	deploy/packages/release-notes $(VERSION) "$$TAG" >$(PACKAGES)/NOTES.md
 	apt-get update -qq --error-on=any
 	DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(LINKED_PACKAGES)
-	$(MAKE) audit package-test
+	$(MAKE) audit package
+	$(MAKE) run NAME=packages
 	cd $(PACKAGES) && sha256sum janus-$(VERSION)-linux-* janus-streaming_$(VERSION)_* >SHA256SUMS
 
 # Uploads the files of `make release` to a draft on GitHub, which a maintainer then publishes.

@@ -1,4 +1,4 @@
-# Benchmarks and campaigns, which need the fully optimized programs and an idle machine. Only `bench-pages` changes
+# Benchmarks, which need the fully optimized programs and an idle machine. Only `bench-pages` changes
 # the manual; the others write their reports into the target directory.
 
 ifeq ($(MODE),modes)
@@ -9,7 +9,7 @@ endif
 
 # Compares Janus with Apache Kafka: about an hour on an otherwise idle machine. MODE=zookeeper compares with
 # Kafka 3.9. MODE=modes compares the two modes, which differ by a few per cent and need many rounds.
-bench: build tools-bench ## Compare Janus with Apache Kafka, for about an hour
+bench: build tools-test ## Compare Janus with Apache Kafka, for about an hour
 	$(CARGO_TARGET_DIR)/release/janus bench run --out $(CARGO_TARGET_DIR)/bench-$(MODE).md $(BENCH_FLAGS) \
 	    --mode $(if $(filter modes,$(MODE)),zookeeper --peer raft,$(MODE)) $(if $(filter raft,$(MODE)),--peer kafka-4.4)
 
@@ -17,7 +17,7 @@ bench: build tools-bench ## Compare Janus with Apache Kafka, for about an hour
 # directory to measure another build. FLAGS='--only replay' measures one part.
 BENCH_RESULTS ?= $(HOME)/.cache/janus/benchmarks
 BENCH_PAGES ?= docs/benchmarks
-bench-pages: $(if $(wildcard $(BENCH_RESULTS)/programs),,build) tools-bench tools-mirrormaker tools-s3 ## Write all benchmark pages from one build, for hours
+bench-pages: $(if $(wildcard $(BENCH_RESULTS)/programs),,build) tools-test tools-mirrormaker tools-s3 ## Write all benchmark pages from one build, for hours
 	@deploy/setup/packages git kcat valgrind
 	python3 tests/benchmarks/publish.py $(CARGO_TARGET_DIR)/release $(BENCH_RESULTS) $(BENCH_PAGES) $(FLAGS)
 
@@ -32,12 +32,8 @@ counts: build tools-clients ## Count the servers' instructions, system calls and
 	tests/setup/isolate $(PYTHON_HOME)/bin/python -B tests/benchmarks/counts.py $(CARGO_TARGET_DIR)/release \
 	    $(CARGO_TARGET_DIR)/profiles $(FLAGS)
 
-# How long clients wait when something breaks: 20 faults of each kind, in each mode.
-gaps: UNDER_TEST = $(CARGO_TARGET_DIR)/release
-gaps: build tools-test ## Measure how long clients wait during faults
-	JANUS_FAULTS=20 $(NEXTEST_SOAK) --run-ignored only -E 'test(gaps::)'
-
-# Hundreds of faults of every kind in both modes, each checked: hours. Resumes from the results in CAMPAIGNS.
-CAMPAIGNS ?= $(HOME)/.cache/janus/campaigns
-campaigns: build tools-test ## Run hundreds of faults of every kind, for hours
-	$(CARGO_TARGET_DIR)/release/janus lab run campaigns --resume --out $(CAMPAIGNS) --table $(CARGO_TARGET_DIR)/campaigns.md
+# Outages, rates and the lab's explanations. JANUS_FAULTS=20 gives the outages more samples.
+timings: UNDER_TEST = $(CARGO_TARGET_DIR)/release
+timings: build build-tests tools-test ## Run the tests that measure time, one by one; FILTER selects some
+	$(NEXTEST) --tests --profile timed --run-ignored only -E '$(SELECTED) & $(TIMED)'
+	$(if $(filter all(),$(FILTER)),$(ISOLATED_PYTHON) tests/scenarios/stores/compare.py sequences $(OUT))

@@ -7,17 +7,22 @@ TESTING = $(CARGO_TARGET_DIR)/testing
 # The programs that the end-to-end tests run.
 UNDER_TEST = $(TESTING)
 CARGO_NEXTEST = env $(DEV_CFLAGS) $(TOOLS_HOME)/cargo-nextest/bin/cargo-nextest nextest
-NEXTEST = JANUS_BIN_DIR=$(UNDER_TEST) JANUS_DEMO_BIN_DIR=$(DEV) JANUS_PYTHON=$(PYTHON_HOME)/bin/python \
+NEXTEST = TOOLS_HOME=$(TOOLS_HOME) JANUS_BIN_DIR=$(UNDER_TEST) JANUS_DEMO_BIN_DIR=$(DEV) JANUS_PYTHON=$(PYTHON_HOME)/bin/python \
     python3 tests/setup/summarize.py $@ $(CARGO_NEXTEST) run $(DEV_FLAGS)
-NEXTEST_SOAK = JANUS_SOAK=1 $(NEXTEST) --profile soak
 # A nextest filter expression, for example: make e2e FILTER='test(kills::)'
 FILTER ?= all()
 # Without root, tests that mount file systems or create networks are reported as skipped.
-PERMITTED = $(if $(filter 0,$(shell id -u)),all(),not test(/::machines::|as_root_/))
-# Only `make tiered` runs the tests that need an S3 server.
-ON_S3 = test(/(^|::)on_s3::/)
-SELECTED = ($(FILTER)) & ($(PERMITTED)) & not $(ON_S3)
+PERMITTED = $(if $(filter 0,$(shell id -u)),all(),not test(/::machines::|as_root|^(deployment|rolling_upgrade)::/))
+SELECTED = ($(FILTER)) & ($(PERMITTED))
+# The tests that measure time are benchmarks: `make timings`.
+TIMED = (test(/(^|::)timed_/) | test(=queues::delivery_gaps))
 PYTHON_HARNESS = PYTHONPATH=$(CURDIR)/tests/harness/python
+ISOLATED_PYTHON = JANUS_BIN_DIR=$(UNDER_TEST) $(PYTHON_HARNESS) tests/setup/isolate $(PYTHON_HOME)/bin/python -B -u
+# Where a program keeps its files.
+OUT ?= $(CARGO_TARGET_DIR)/out
+FLINK = tests/compatibility/processors.py flink '$(FLINK_BUILD)/build/shop-job.jar:$(FLINK_BUILD)/libs/*' $(OUT)
+STREAMS = tests/compatibility/processors.py streams '$(STREAMS_LIBS)/*' $(OUT)
+TEST_CONTAINERS = $(DEV_CFLAGS) cargo test $(DEV_FLAGS) --features tests/containers --test containers -- --test-threads=1
 
 SIMULATION = $(TESTING)/simulation
 # The saved histories: those that once failed, and one of each family.
@@ -51,10 +56,6 @@ check-histories: build-tests
 test-rest:
 	@$(STAGES) lint raft-histories quick-tests long-targets
 
-test-slow: ## Run the part of `make test-all` that CI leaves to the release check
-	@$(STAGES) switch-model election-model check-histories histories mutant-histories sweep seeds other-tests \
-	    lifetime-scripts
-
 # What can be known of the long targets without running them.
 long-targets: tools-python
 	@deploy/setup/packages git
@@ -67,9 +68,6 @@ main-histories: build-tests
 raft-histories: build-tests
 	$(DEV)/simulation --mode raft play $(HISTORIES)
 
-mutant-histories: build-simulation
-	$(SIMULATION) play tests/simulation/histories/mutants/*.txt
-
 # The profile `main` of .config/nextest.toml selects the tests.
 main-tests: UNDER_TEST = $(DEV)
 main-tests: tools-clients build-tests
@@ -79,21 +77,23 @@ quick-tests: UNDER_TEST = $(DEV)
 quick-tests: build-tests tools-test
 	$(NEXTEST) --tests --profile quick -E '$(SELECTED)'
 
-other-tests: build-test-programs build-tests tools-test
-	$(NEXTEST) --tests --profile main --status-level pass --ignore-default-filter -E 'not default() & $(SELECTED)'
-
-# Crate tests and end-to-end tests in one run, so that their waits overlap.
-all-tests: build-test-programs build-tests tools-test
-	$(NEXTEST) -E '$(SELECTED)'
-
 # Real binaries and real Kafka clients.
-e2e: build-test-programs build-demo tools-test ## Run the end-to-end tests; FILTER='test(kills::)' selects some
-	$(BUILD_DEV) --bin janus-broker --bin janus-controller --bin simulation --test end_to_end
-	$(NEXTEST) --test end_to_end -E '$(SELECTED)'
+e2e: build-test-programs build-demo tools-test ## Run the end-to-end tests that are not slow; FILTER='test(kills::)' selects some
+	$(BUILD_DEV) --bin janus-broker --bin janus-controller --bin simulation --test end_to_end --test scenarios
+	$(NEXTEST) --test end_to_end --test scenarios -E '$(SELECTED)'
 
-# .config/nextest.toml starts a SeaweedFS for each test.
-tiered: build-test-programs build-tests tools-clients tools-s3 ## Test the object store, tiers and backups on an S3 server
-	TOOLS_HOME=$(TOOLS_HOME) $(NEXTEST) --tests --run-ignored all -E '($(FILTER)) & ($(PERMITTED)) & $(ON_S3)'
+SHARE ?= 1/1
+slow-tests: build-test-programs build-tests tools-test ## Run the tests that FILTER selects, including the slow ones (Go)
+	@deploy/setup/packages btrfs-progs e2fsprogs strace xfsprogs
+	go -C tests/clients/go/secure-client mod download
+	go -C docs/examples/go mod download
+	$(NEXTEST) --tests --profile slow --run-ignored all --partition hash:$(SHARE) -E '($(SELECTED)) - $(TIMED)'
+
+flink: build-test-programs flink-job ## Run the Flink job on the shop's events, and check its output
+	$(ISOLATED_PYTHON) $(FLINK) --mode $(MODE) $(FLAGS)
+
+flink-job: tools-compatibility
+	mvn -q -B -f deploy/flink package -Doutput.directory=$(FLINK_BUILD)/build
 
 # A cluster and its standby through long sequences of operations: docs/internals/lifetime.md.
 LIFETIME ?= $(HOME)/.cache/janus/lifetime
@@ -116,21 +116,9 @@ lifetime-shrink: build-test-programs tools-test ## Shorten the failing SCRIPTS o
 	$(RUN_LIFETIME) shrink --state $(CARGO_TARGET_DIR)/lifetime $(SCRIPTS)
 
 # Every history that ever failed, and a fixed range of seeds.
-simulation: histories mutant-histories sweep seeds ## Replay the simulation's histories and a fixed range of seeds
-
-histories: build-simulation
+simulation: build-simulation ## Replay the simulation's histories and a fixed range of seeds
 	for mode in $(SIMULATED); do $(SIMULATION) --mode $$mode play $(HISTORIES) || exit 1; done
 	$(SIMULATION) --mode zookeeper play tests/simulation/histories/zookeeper/*.txt
-
-sweep: build-simulation
+	$(SIMULATION) play tests/simulation/histories/mutants/*.txt
 	$(SIMULATION) --mode raft sweep
-
-seeds: build-simulation
 	for mode in $(SIMULATED); do $(SIMULATION) --mode $$mode seeds --count 200 --twice || exit 1; done
-
-# Explores every interleaving of a mode switch in small clusters, and checks that the model's mutants are found.
-switch-model: build-test-programs ## Run the model checker of the mode switch
-	$(TESTING)/switch-model
-
-election-model: build-test-programs ## Run the model checker of leader elections
-	$(TESTING)/election-model

@@ -1,172 +1,118 @@
-"""Runs the checks of a release that have no result on this commit, and prints the latest result of each.
+"""Runs the checks of a release and the campaigns. See docs/internals/releasing.md.
 
-Exits with 0 if all have passed on this commit, with 1 if one has failed, and otherwise with 3.
+`check` exits with 0 if all selected checks have passed with the current sources, with 1 if one has failed, and
+otherwise with 3.
 """
 
 import argparse
-import fcntl
-import json
 import os
-import shlex
 import signal
-import subprocess
 import sys
-import time
-import tomllib
-from contextlib import suppress
-from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import TextIO
 
-from machine import NEEDS
+import campaign
+import jobs
+import records
+import sources
+from jobs import Job
 
-PASSED, FAILED, CANNOT_RUN, NOT_RUN = "passed", "FAILED", "cannot run", "not run"
-# In seconds: how long a check may take to stop its servers.
-GRACE = 30
-# A check must not inherit the selection or the jobs of the make that runs this program.
-MAKE_VARIABLES = ("MAKEFLAGS", "GNUMAKEFLAGS", "MAKEFILES", "MFLAGS", "MAKELEVEL", "MAKEOVERRIDES", "FLAGS", "FILTER")
-
-
-@dataclass(frozen=True)
-class Check:
-    name: str
-    make: str
-    minutes: float
-    needs: list[str]
+PASSED, FAILED, NOT_RUN, OUTDATED = "passed", "FAILED", "not run", "out of date"
+BUDGET_MINUTES = 120
 
 
-@dataclass(frozen=True)
-class Result:
-    status: str
-    commit: str = ""
-    seconds: int = 0
-    note: str = ""
+def status(check: Job, results: Path) -> str:
+    result = records.read(results).get(check.name)
+    if not result:
+        return NOT_RUN
+    return OUTDATED if result["sources"] != sources.digest(check) else PASSED if result["passed"] else FAILED
 
 
-def load_checks(path: Path) -> list[Check]:
-    listed = tomllib.loads(path.read_text())["checks"]
-    return [Check(name, it.get("make", name), it["minutes"], it.get("needs", [])) for name, it in listed.items()]
+def run(check: Job, results: Path, state: Path, is_named: bool) -> None:
+    """A check that was interrupted finds its files again, so one that can resume does."""
+    with jobs.locked(state / f"{check.name}.lock") as lock:
+        if check.obstacles() or (not is_named and status(check, results) in (PASSED, FAILED)):
+            return
+        digest, build = sources.digest(check), sources.build()
+        out = state / f"{check.name}-{digest}"
+        if status(check, results) == FAILED:
+            jobs.discard(out)
+        outcome = jobs.execute(check, out, lock, {"JANUS_BUILD": build})
+        if sources.digest(check) != digest:
+            jobs.discard(out)
+            sys.exit(f"the sources have changed during {check.name}, so it has no result; run this again")
+        with records.editing(results) as entries:
+            times = {"seconds": outcome.seconds, "cpu_seconds": outcome.cpu_seconds}
+            entries[check.name] = {"passed": not outcome.failure, "sources": digest, "build": build, **times}
+        if outcome.failure:
+            print(f"{check.name} has FAILED: {outcome.failure}", file=sys.stderr)
 
 
-def git(*words: str) -> str:
-    done = subprocess.run(["git", *words], capture_output=True, text=True, check=False)
-    if done.returncode:
-        sys.exit(f"a result belongs to a commit, so run this in a git checkout: {done.stderr.strip()}")
-    return done.stdout.strip()
-
-
-def current_commit() -> str:
-    """Empty if the files differ from it."""
-    return "" if git("status", "--porcelain", "--untracked-files=normal") else git("rev-parse", "--short=8", "HEAD")
-
-
-def end(process: subprocess.Popen[bytes]) -> None:
-    for number in (signal.SIGINT, signal.SIGKILL):
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, number)
-        with suppress(subprocess.TimeoutExpired):
-            process.wait(GRACE)
-
-
-class Run:
-    def __init__(self, directory: Path, commit: str) -> None:
-        self.directory, self.commit = directory, commit
-        # Some targets resume by themselves, and must not count what another commit has done.
-        self.state = directory / commit
-        self.state.mkdir(exist_ok=True)
-
-    def latest(self, check: Check) -> Result:
-        try:
-            return Result(**json.loads((self.directory / f"{check.name}.json").read_text()))
-        except FileNotFoundError:
-            return Result(NOT_RUN)
-        except (TypeError, ValueError):
-            return Result(NOT_RUN, note=f"{check.name}.json is corrupt")
-
-    def store(self, check: Check, result: Result) -> None:
-        pending = self.directory / f"{check.name}.pending"
-        pending.write_text(json.dumps(asdict(result)))
-        pending.replace(self.directory / f"{check.name}.json")
-
-    def make(self, check: Check, log: Path, lock: TextIO) -> str:
-        """Returns why it has failed, or nothing. If this program is killed, make keeps `lock` until it ends."""
-        places = [f"{it}={self.state / check.name / it.lower()}" for it in ("SOAK", "LIFETIME", "RESULTS")]
-        environment = {key: value for key, value in os.environ.items() if key not in MAKE_VARIABLES}
-        with log.open("w") as output:
-            streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
-            command = ["make", *shlex.split(check.make), *places]
-            process = subprocess.Popen(
-                command, env=environment, start_new_session=True, pass_fds=[lock.fileno()], **streams
-            )
-        try:
-            status = process.wait(60 * check.minutes)
-        except subprocess.TimeoutExpired:
-            return f"did not end within {check.minutes} minutes"
-        finally:
-            end(process)
-        return f"make exited with {status}" if status else ""
-
-    def execute(self, check: Check, lock: TextIO) -> Result:
-        if reasons := [*filter(None, (NEEDS[it]() for it in check.needs))]:
-            return Result(CANNOT_RUN, self.commit, note="; ".join(reasons))
-        log, began = self.state / f"{check.name}.log", time.monotonic()
-        print(f"{time.strftime('%H:%M')} make {check.make} >{log}", file=sys.stderr, flush=True)
-        failure = self.make(check, log, lock)
-        if current_commit() != self.commit:
-            sys.exit(f"the checkout has changed during {check.name}, so that has no result; run this again")
-        if not failure:
-            # The clusters of a single check can leave gigabytes.
-            subprocess.run(["rm", "-rf", "--one-file-system", self.state / check.name], check=True)
-        note = failure and f"{failure}; see {log.relative_to(self.directory)}"
-        return Result(FAILED if failure else PASSED, self.commit, round(time.monotonic() - began), note)
-
-    def update(self, check: Check, *, again: bool) -> None:
-        with (self.directory / f"{check.name}.lock").open("w") as lock:
-            try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                sys.exit(f"another run is at {check.name}; wait for it to end, or name other checks with --only")
-            try:
-                latest = self.latest(check)
-                if again or latest.commit != self.commit or latest.status not in (PASSED, FAILED):
-                    self.store(check, self.execute(check, lock))
-            finally:
-                # A daemon that the check has left behind shares the file, so closing it would not unlock it.
-                fcntl.flock(lock, fcntl.LOCK_UN)
-
-
-def report(results: dict[str, Result], commit: str) -> int:
-    rows = [("Check", "Result", "Commit", "Minutes", "Note")]
-    for name, it in results.items():
-        minutes = f"{it.seconds / 60:.0f}" if it.status in (PASSED, FAILED) else ""
-        rows.append((name, it.status, it.commit, minutes, it.note))
+def report(checks: list[Job], selected: list[Job], results: Path) -> int:
+    statuses, stored = {it.name: status(it, results) for it in checks}, records.read(results)
+    rows = [("Part", "Check", "Result", "Build", "Minutes", "CPU minutes", "Note")]
+    for check in checks:
+        result, is_outdated = stored.get(check.name, {}), statuses[check.name] == OUTDATED
+        times = [f"{result[it] / 60:.0f}" if result else "" for it in ("seconds", "cpu_seconds")]
+        notes = [f"it had {'passed' if result['passed'] else 'failed'}"] if is_outdated else []
+        notes += filter(None, [check.obstacles()] if statuses[check.name] != PASSED else [])
+        rows.append((check.group, check.name, statuses[check.name], result.get("build", ""), *times, "; ".join(notes)))
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
         print("  ".join(map(str.ljust, row, widths, strict=True)).rstrip())
-    passed = sum((it.status, it.commit) == (PASSED, commit) for it in results.values())
-    print(f"\n{passed} of {len(results)} checks have passed on {commit}.")
-    if any(it.status == FAILED for it in results.values()):
-        return 1
-    return 0 if passed == len(results) else 3
+    print()
+    for part in dict.fromkeys(it.group for it in checks):
+        names = [it.name for it in checks if it.group == part]
+        passed = sum(statuses[it] == PASSED for it in names)
+        minutes = sum(stored.get(it, {}).get("seconds", 0) for it in names) / 60
+        print(f"{part}: {passed} of {len(names)} have passed; {minutes:.0f} of {BUDGET_MINUTES} minutes")
+    found = {statuses[it.name] for it in selected}
+    return 1 if FAILED in found else 0 if found == {PASSED} else 3
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("results", type=Path, help="directory for the results and the logs")
-    parser.add_argument("--checks", type=Path, default=Path(__file__).with_name("checks.toml"), help="their list")
-    parser.add_argument("--only", nargs="*", metavar="CHECK", help="run only these, even if they have a result")
+    parser.add_argument("command", choices=["check", "table", "run", "campaign"])
+    parser.add_argument("state", type=Path, help="directory for the logs, and for the files of failed jobs")
+    parser.add_argument("--home", type=Path, default=Path(__file__).parent, help="directory of checks.toml")
+    parser.add_argument("--part", default="", help="only this part")
+    parser.add_argument("--feature", default="", help="only the checks that this feature affects")
+    parser.add_argument("--names", default="", help="only these, even if they have a result")
+    parser.add_argument("--minutes", type=float, default=20, help="no round of a campaign starts after this time")
     options = parser.parse_args()
-    checks = load_checks(options.checks)
-    if unknown := {*(options.only or ())} - {it.name for it in checks}:
-        parser.error(f"{options.checks} has no check {', '.join(sorted(unknown))}")
-    if not (commit := current_commit()):
-        sys.exit("a result belongs to a commit, so commit or remove the changes that `git status` lists")
-    options.results.mkdir(parents=True, exist_ok=True)
-    run = Run(options.results.resolve(), commit)
-    for check in checks:
-        if options.only is None or check.name in options.only:
-            run.update(check, again=options.only is not None)
-    return report({it.name: run.latest(it) for it in checks}, commit)
+    results, ledger, state = options.home / "results.json", options.home / "ledger.json", options.state.resolve()
+    state.mkdir(parents=True, exist_ok=True)
+    everything, names = jobs.load(options.home / "checks.toml"), options.names.split()
+    checks = [it for it in everything if it.group != "campaigns"]
+    campaigns = [it for it in everything if it not in checks]
+    offered = {"run": everything, "campaign": campaigns}.get(options.command, checks)
+    for what, wanted, known in (
+        ("name", names, {it.name for it in offered}),
+        ("part", options.part.split(), {it.group for it in checks}),
+        ("feature", options.feature.split(), {feature for it in checks for feature in it.features}),
+    ):
+        if unknown := {*wanted} - known:
+            parser.error(f"there is no {what} {', '.join(sorted(unknown))}; use {', '.join(sorted(known))}")
+    selected = [
+        it
+        for it in offered
+        if it.name in (names or [it.name])
+        and it.group in (options.part.split() or [it.group])
+        and (not options.feature or {*it.features} & {*options.feature.split()})
+    ]
+    if not selected:
+        parser.error("no check is selected")
+    if options.command in ("run", "campaign"):
+        if len(names) != 1:
+            parser.error(f"name one of {', '.join(it.name for it in offered)}")
+        if options.command == "campaign":
+            return campaign.advance(selected[0], ledger, state, options.minutes)
+        out = state / f"{names[0]}-{sources.digest(selected[0])}-by-hand"
+        os.execvp("make", selected[0].command(out, int(os.environ.get("SEED", "1"))))
+    for check in selected if options.command == "check" else ():
+        run(check, results, state, bool(names))
+    exit_status, failures = report(checks, selected, results), campaign.unexplained(ledger)
+    print(*(f"unexplained in {ledger.name}: {it}\n" for it in failures), sep="", end="")
+    return 1 if failures and selected == checks else exit_status
 
 
 if __name__ == "__main__":

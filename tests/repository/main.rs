@@ -4,5 +4,4 @@ mod clones;
 mod layers;
 mod manual;
 mod sources;
-mod targets;
 mod tidy;

@@ -11,10 +11,17 @@ export KAFKA_ZOOKEEPER_HOME ?= $(HOME)/.cache/janus/kafka-3.9.1
 # The reference for the protocol, settings, adoption and benchmarks.
 export KAFKA_BENCH_HOME ?= $(HOME)/.cache/janus/kafka-4.4.0
 PYTHON_HOME ?= $(HOME)/.cache/janus/python
-FRAMEWORKS_HOME ?= $(HOME)/.cache/janus/frameworks
+export FRAMEWORKS_HOME ?= $(HOME)/.cache/janus/frameworks
 export JANUS_APPLICATIONS ?= $(HOME)/.cache/janus/applications
 FLINK_BUILD ?= $(HOME)/.cache/janus/flink
-STREAMS_LIBS ?= $(HOME)/.cache/janus/streams/libs
+export STREAMS_LIBS ?= $(HOME)/.cache/janus/streams/libs
+export MIRRORMAKER_LIBS ?= $(CACHE)/mirrormaker/libs
+export TESTCONTAINERS_HOME ?= $(CACHE)/testcontainers
+SUITES_HOME ?= $(CACHE)/client-suites
+PROMETHEUS = $(CACHE)/prometheus/usr/bin
+# The commit of the latest release, from which the rolling upgrade starts, and whose servers the latest level locks out.
+RELEASED = 7907d664
+export JANUS_RELEASED_BIN_DIR ?= $(CACHE)/release-$(RELEASED)
 CLIENT_PACKAGES = kcat default-jre-headless maven openssl python3-venv zookeeper iproute2 procps
 TEST_PACKAGES = chromium chromium-driver chromium-headless-shell e2fsprogs systemd \
     krb5-admin-server krb5-kdc krb5-user libsasl2-modules-gssapi-mit
@@ -45,8 +52,11 @@ tools-java: tools-jdk
 	@tests/setup/jars deploy/flink/pom.xml $(FLINK_BUILD)/libs
 	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)
 
-tools-compatibility: tools-java
-	@deploy/setup/packages iproute2 kcat zookeeper
+tools-compatibility: tools-java tools-clients
+
+tools-suites: tools-compatibility
+	@deploy/setup/packages libzstd-dev rapidjson-dev
+	tests/setup/client-suites $(SUITES_HOME)
 
 # All that `make test` needs. Kafka 3.9 has a ZooKeeper with TLS.
 tools-clients: tools-jdk
@@ -66,4 +76,28 @@ tools-s3: tools-python
 tools-applications: tools-clients tools-node
 	@tests/setup/applications $(JANUS_APPLICATIONS) $(KAFKA_CLIENTS_LIBS)
 
-tools-bench: tools-test
+tools-frameworks: tools-java
+	@tests/setup/frameworks $(FRAMEWORKS_HOME)
+
+tools-mirrormaker: tools-test
+	@tests/setup/jars tests/compatibility/mirrormaker/pom.xml $(MIRRORMAKER_LIBS)
+
+# The Debian root of the machines with systemd.
+tools-machines: tools-clients
+	@deploy/setup/packages binutils debootstrap openssh-client libbz2-dev liblz4-dev libsnappy-dev libzstd-dev
+	$(PYTHON_HARNESS) $(PYTHON_HOME)/bin/python -B tests/scenarios/deployment/manual.py $(OUT) --prepare
+
+tools-containers: tools-jdk
+	@deploy/setup/packages containernetworking-plugins debootstrap golang-github-containernetworking-plugin-dnsname \
+	    kcat maven podman podman-compose runc
+	@tests/setup/images
+	@tests/setup/testcontainers $(TESTCONTAINERS_HOME)
+
+# The package is only unpacked, because installing it would start a service. Some Debian releases have promtool in the
+# package of Prometheus.
+$(PROMETHEUS)/%:
+	mkdir -p $(CACHE)/prometheus
+	cd $(CACHE)/prometheus && { apt-get download $* || apt-get download prometheus; } && dpkg -x ./*.deb . && rm ./*.deb
+
+previous-release: tools
+	tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR)

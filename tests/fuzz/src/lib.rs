@@ -1,4 +1,4 @@
-//! Fuzz targets for the parsers that read untrusted input. `make fuzz` runs them under libFuzzer.
+//! Fuzz targets for the parsers that read untrusted input. `make run NAME=fuzz` runs them under libFuzzer.
 //!
 //! A target fails if it panics, overflows, breaks a round trip, or allocates more than its limit.
 

@@ -35,7 +35,10 @@ fn the_version_is_new_and_every_file_names_it() {
 fn the_upgrade_tests_cover_every_release() {
     let releases = releases();
     let newest = format!("\nRELEASED = {}\n", releases[0].1);
-    assert!(read("tests/soak.mk").contains(&newest), "tests/soak.mk lacks {newest:?}");
+    assert!(
+        read("tests/setup/tools.mk").contains(&newest),
+        "tests/setup/tools.mk lacks {newest:?}"
+    );
     let tests =
         String::from_iter(sources("tests/end-to-end/upgrades/fixtures").map(|(_, text)| text));
     for (version, commit) in releases {
