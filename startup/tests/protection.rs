@@ -213,7 +213,8 @@ fn writing_out_a_listed_default_changes_no_verdict() {
             !text.contains(&format!("{name}=")) && name != "security.inter.broker.protocol"
         };
         let unset = config::server_keys().filter(is_listed).filter(|it| is_unset(it.name));
-        let defaults = unset.filter(|it| it.name != "listeners");
+        let identity = ["listeners", "node.id", "broker.id", "controller.quorum.voters"];
+        let defaults = unset.filter(|it| !identity.contains(&it.name));
         let lines =
             Vec::from_iter(defaults.filter_map(|it| Some(format!("{}={}", it.name, it.default?))));
         let written = check_elsewhere(&[base, &[&lines.join("\n")]].concat());

@@ -387,7 +387,7 @@ fn a_file_with_which_a_server_would_not_start_is_not_written() {
         assert_eq!(files.read("hosts/a/broker.properties"), before);
     }
     files.write(SHARED_FILE, oauth);
-    files.update(UpdateOptions::default()).expect("an older deployment needs no issuer");
+    files.update(UpdateOptions::default()).expect_err("an older deployment needs an issuer too");
     files.write("hosts/a/broker.properties", &before.replace(":9404", ":9093"));
     files.write(SHARED_FILE, "num.io.threads=2");
     let error = files.update(UpdateOptions::default()).unwrap_err().to_string();
