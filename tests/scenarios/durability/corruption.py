@@ -10,6 +10,7 @@ from confluent_kafka import Consumer, TopicPartition
 from cluster import SinglePartitionCluster, numbered, send, value_of
 from disks import Batch, batches, corrupt_magic
 from filesystems import MIB, start_on_disks, unreadable_segments
+from harness.logs import expect_errors
 from harness.waiting import TIMEOUT, eventually
 
 ALL = [1, 2, 3]
@@ -82,14 +83,17 @@ def truncate_corrupt_follower(cluster: SinglePartitionCluster, choose: Callable[
 
 
 def corrupt_commit_marker(cluster: SinglePartitionCluster) -> None:
+    expect_errors("corrupt data in")
     truncate_corrupt_follower(cluster, lambda stored: next(it for it in stored if it.is_marker))
 
 
 def corrupt_transactional_batch(cluster: SinglePartitionCluster) -> None:
+    expect_errors("corrupt data in")
     truncate_corrupt_follower(cluster, lambda stored: next(it for it in stored if b"<key-5>" in it.data))
 
 
 def corrupt_batch_before_truncation(cluster: SinglePartitionCluster) -> None:
+    expect_errors("corrupt data in")
     truncate_corrupt_follower(cluster, lambda stored: stored[-1])
 
 
@@ -137,6 +141,7 @@ def corrupt_time_index(cluster: SinglePartitionCluster) -> None:
 
 def bad_sectors(cluster: SinglePartitionCluster) -> None:
     """Each replica has another block that returns EIO, so every record has two readable copies."""
+    expect_errors("corrupt data in")
     disks = start_on_disks(cluster, 3, "btrfs", 64 * MIB, "janus.log.scrub.interval.ms=1000")
     cluster.create("orders", ALL, "min.insync.replicas=2")
     keys = numbered(100)

@@ -7,6 +7,7 @@ import subprocess
 from cluster import SinglePartitionCluster, numbered, send, value_of
 from corruption import stores, write_small
 from disks import NO_CHECKPOINTS, UNSYNCED, batches, lose_segment_end, mount, unmount
+from harness.logs import expect_errors
 from harness.waiting import TIMEOUT, eventually, within
 
 ALL = [1, 2, 3]
@@ -23,6 +24,7 @@ def is_offline(cluster: SinglePartitionCluster, topic: str) -> bool:
 
 def offline_last_replica(cluster: SinglePartitionCluster) -> None:
     """The disk of the last in-sync replica fails, and an unclean election is allowed."""
+    expect_errors("was deleted or replaced while", "the replica is offline")
     cluster.up(2)
     cluster.create("orders", [1, 2], "min.insync.replicas=1", "unclean.leader.election.enable=true")
     cluster.write("orders", KEYS)
@@ -41,6 +43,7 @@ def offline_last_replica(cluster: SinglePartitionCluster) -> None:
 
 def eligible_replica_without_log(cluster: SinglePartitionCluster) -> None:
     """Of two members of the ELR, the one that starts first has lost its partition directory."""
+    expect_errors("the replica is offline")
     cluster.up(3)
     cluster.create("orders", ALL, "min.insync.replicas=2")
     cluster.write("orders", KEYS)
@@ -59,6 +62,7 @@ def eligible_replica_without_log(cluster: SinglePartitionCluster) -> None:
 
 def second_disk_loss(cluster: SinglePartitionCluster) -> None:
     """An operator accepts the loss of an only replica. Later its new disk is unmounted for a while."""
+    expect_errors("was deleted or replaced while", "the replica is offline")
     cluster.up(1)
     cluster.create("orders", [1])
     cluster.write("orders", ["lost"])

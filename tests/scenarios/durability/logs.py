@@ -2,6 +2,7 @@
 
 from cluster import SinglePartitionCluster, numbered, send, value_of
 from disks import NO_CHECKPOINTS, UNSYNCED, batches, corrupt, lose_segment_end
+from harness.logs import expect_errors
 from harness.waiting import TIMEOUT, eventually
 
 ALL = [1, 2, 3]
@@ -58,9 +59,10 @@ def returning_stray(cluster: SinglePartitionCluster) -> None:
     transactional.begin_transaction()
     send(transactional, "prices", ["aborted"])
 
-    # After an unclean election, a reassigned replica is kept.
+    # A reassigned replica is kept if it has a record that an unclean election has given up.
     cluster.janus("stop broker 2")
     cluster.wait_for_isr("prices", [1])
+    cluster.write("prices", ["given-up"])
     cluster.janus("kill broker 1")
     cluster.janus("start broker 2")
     cluster.wait_for_leader("prices", 2)
@@ -92,6 +94,7 @@ def returning_stray(cluster: SinglePartitionCluster) -> None:
 
 def corrupt_replicas(cluster: SinglePartitionCluster) -> None:
     """Each replica has another corrupt batch, so every record has two intact copies."""
+    expect_errors("corrupt data in")
     cluster.up(3)
     cluster.create("orders", ALL, "min.insync.replicas=2")
     keys = numbered(100)
@@ -118,6 +121,7 @@ def corrupt_replicas(cluster: SinglePartitionCluster) -> None:
 
 def corrupt_unflushed_replicas(cluster: SinglePartitionCluster) -> None:
     """All brokers crash, and each has another corrupt batch above its recovery point."""
+    expect_errors("corrupt data in", "skipping corrupt records", "are unreadable")
     cluster.up(3, UNSYNCED, *NO_CHECKPOINTS)
     cluster.create("orders", ALL, "min.insync.replicas=2")
     cluster.write("orders", numbered(100))

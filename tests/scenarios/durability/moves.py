@@ -9,6 +9,7 @@ from confluent_kafka.admin import NewTopic
 
 from cluster import SinglePartitionCluster, numbered, send
 from filesystems import MIB, start_on_disks
+from harness.logs import expect_errors
 from harness.waiting import TIMEOUT, eventually, wait_until
 from healing import DELAY, RACKS, assign_racks, conditions, healing, write_until
 
@@ -126,6 +127,7 @@ def drain_with_obstacles(cluster: SinglePartitionCluster) -> None:
 
 
 def drain_to_a_small_disk(cluster: SinglePartitionCluster) -> None:
+    expect_errors("the replica is offline")
     start_on_disks(cluster, 3, "ext4", 200 * MIB)
     cluster.create("bulk", [1, 2])
     cluster.create("other", [3], "min.insync.replicas=1")

@@ -5,6 +5,7 @@ import shutil
 import time
 
 from cluster import SinglePartitionCluster
+from harness.logs import expect_errors
 from harness.waiting import eventually
 from links import Link, insert_proxies
 
@@ -108,6 +109,7 @@ def distant_quorum(cluster: SinglePartitionCluster) -> None:
 
 
 def too_distant_quorum(cluster: SinglePartitionCluster) -> None:
+    expect_errors("voter_too_distant")
     for link in start(cluster, 3).values():
         link.one_way_s = 0.92
     setting = "raise controller.quorum.election.timeout.ms"

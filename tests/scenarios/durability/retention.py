@@ -12,6 +12,7 @@ from confluent_kafka.admin import OffsetSpec
 
 from cluster import SinglePartitionCluster, numbered, value_of
 from filesystems import MIB, start_on_disks
+from harness.logs import expect_errors
 from harness.programs import attempt, binary
 from harness.waiting import TIMEOUT, eventually, within
 
@@ -246,6 +247,7 @@ def move_after_deleting_all_records(cluster: SinglePartitionCluster) -> None:
 
 def full_disk_without_other_servers(cluster: SinglePartitionCluster) -> None:
     """The leader's disk is full and its followers are down when the operator lowers the retention."""
+    expect_errors("No space left on device")
     start_on_disks(cluster, 3, "ext4", 128 * MIB, FREQUENT[1])
     cluster.create("orders", ALL, SMALL_SEGMENTS)
     write(cluster, "orders", 200, size=100_000)

@@ -10,6 +10,7 @@ from confluent_kafka.admin import OffsetSpec
 from cluster import SinglePartitionCluster, numbered, send, value_of
 from disks import UNSYNCED, batches
 from filesystems import MIB, start_on_disks
+from harness.logs import expect_errors
 from harness.waiting import TIMEOUT, eventually, within
 from power import SESSION_TIMEOUT, SHORT_SESSIONS, restore_power
 from retention import restart_with_clock
@@ -92,6 +93,7 @@ def move_after_wrong_clock(cluster: SinglePartitionCluster) -> None:
 
 def spare_logs_on_a_small_disk(cluster: SinglePartitionCluster) -> None:
     """A leader twice crashes with 45 MB that were never committed, and the topic keeps its records forever."""
+    expect_errors("No space left on device")
     start_on_disks(cluster, 3, "ext4", 128 * MIB, "replica.lag.time.max.ms=60000")
     cluster.create("orders", ALL, "min.insync.replicas=2", "retention.ms=-1")
     for key in "first", "second":

@@ -10,6 +10,7 @@ from confluent_kafka import OFFSET_END, KafkaException, TopicPartition
 
 from cluster import SinglePartitionCluster, numbered
 from filesystems import MIB, start_on_disks
+from harness.logs import expect_errors
 from harness.waiting import TIMEOUT, eventually, wait_until
 
 ALL = [1, 2, 3]
@@ -80,11 +81,13 @@ def exceed_quota(cluster: SinglePartitionCluster, *settings: str) -> None:
 
 
 def quota(cluster: SinglePartitionCluster) -> None:
+    expect_errors("quota exceeded")
     exceed_quota(cluster)
 
 
 def quota_with_large_reserve(cluster: SinglePartitionCluster) -> None:
     """The released reserve alone has room for the broker's test write."""
+    expect_errors("quota exceeded")
     exceed_quota(cluster, f"janus.log.dir.reserved.bytes={32 * MIB}")
 
 
@@ -128,12 +131,15 @@ def delete_records_of_full_disks(
 
 
 def full_ext4_disks(cluster: SinglePartitionCluster) -> None:
+    expect_errors("No space left on device")
     delete_records_of_full_disks(cluster, "ext4", delete_with_client)
 
 
 def full_btrfs_disks(cluster: SinglePartitionCluster) -> None:
+    expect_errors("No space left on device")
     delete_records_of_full_disks(cluster, "btrfs", delete_with_client)
 
 
 def full_disks_and_command(cluster: SinglePartitionCluster) -> None:
+    expect_errors("No space left on device")
     delete_records_of_full_disks(cluster, "ext4", delete_with_command)

@@ -20,6 +20,7 @@ from cluster import SinglePartitionCluster
 from corruption import write_small
 from disks import batches
 from filesystems import MIB, Disk, start_on_disks
+from harness.logs import expect_errors
 from harness.programs import attempt, run
 from harness.waiting import TIMEOUT, eventually
 
@@ -184,16 +185,20 @@ def fail_under_load(cluster: SinglePartitionCluster, file_system: str, has_write
 
 
 def write_error_on_ext4(cluster: SinglePartitionCluster) -> None:
+    expect_errors("Input/output error")
     fail_under_load(cluster, "ext4", has_write_errors=True)
 
 
 def write_error_on_xfs(cluster: SinglePartitionCluster) -> None:
+    expect_errors("Input/output error")
     fail_under_load(cluster, "xfs", has_write_errors=True)
 
 
 def shutdown_of_ext4(cluster: SinglePartitionCluster) -> None:
+    expect_errors("Input/output error")
     fail_under_load(cluster, "ext4", has_write_errors=False)
 
 
 def shutdown_of_xfs(cluster: SinglePartitionCluster) -> None:
+    expect_errors("Input/output error")
     fail_under_load(cluster, "xfs", has_write_errors=False)

@@ -2,6 +2,7 @@
 
 import time
 
+from harness.logs import expect_errors
 from harness.waiting import TIMEOUT, eventually, within
 from sites import NAME, ROUND, Site, Sites, numbered, send
 
@@ -50,6 +51,7 @@ def partial_resume(sites: Sites) -> None:
 
 def erased_key(sites: Sites) -> None:
     """While the copier is down, `delete.retention.ms` is lowered until the tombstone is gone, and then restored."""
+    expect_errors("stopped topic users as stale")
     primary, standby = sites.primary, sites.standby
     primary.up("log.cleaner.backoff.ms=200")
     standby.up()

@@ -2,6 +2,7 @@
 
 from confluent_kafka.admin import NewPartitions
 
+from harness.logs import expect_errors
 from harness.waiting import TIMEOUT, eventually
 from sites import NAME, ROUND, Copier, Site, Sites, numbered, throughout
 
@@ -47,6 +48,7 @@ def new_topic_without_copier(sites: Sites) -> None:
 
 
 def recreated_topic(sites: Sites) -> None:
+    expect_errors("stopped topic payments as replaced")
     primary, standby = sites.primary, sites.standby
     start(sites)
     primary.janus("topics delete payments --yes")
