@@ -248,7 +248,8 @@ impl NetworkConfigManager {
         }
         // The controller compares only the file with the cluster's rules.
         let rules = settings.access_rules(&wanted);
-        if !rules.may_be_weaker && rules.login < self.settings.access_rules(&self.registered).login
+        if !rules.may_be_weaker
+            && !rules.login.satisfies(self.settings.access_rules(&self.registered).login)
         {
             let reason = "the broker's file requires a login, and the dynamic settings would not";
             let advice = "use SASL or ssl.client.auth=required, or see docs/security/acls.md";

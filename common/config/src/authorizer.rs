@@ -31,9 +31,9 @@ impl Settings {
         let open = listeners.listeners.iter().filter(|it| !self.demands_login(it));
         let login = match &Vec::from_iter(open)[..] {
             [] => LoginScope::All,
-            [it] if it.name == listeners.inter_broker && listeners.listeners.len() > 1 => {
-                LoginScope::AllButInterBroker
-            }
+            [_] if listeners.listeners.len() == 1 => LoginScope::NotAll,
+            [it] if it.name == listeners.inter_broker => LoginScope::AllButInterBroker,
+            [_] => LoginScope::AllButOne,
             _ => LoginScope::NotAll,
         };
         AccessRules {

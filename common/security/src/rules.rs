@@ -21,8 +21,21 @@ pub enum AclMode {
 pub enum LoginScope {
     #[default]
     NotAll,
+    /// That one is for clients, so this is no rule.
+    AllButOne,
     AllButInterBroker,
     All,
+}
+
+impl LoginScope {
+    /// Another listener may become the inter-broker listener, as when a running cluster is secured.
+    pub fn satisfies(self, rule: Self) -> bool {
+        match rule {
+            Self::NotAll | Self::AllButOne => true,
+            Self::AllButInterBroker => self >= Self::AllButOne,
+            Self::All => self == Self::All,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,7 +83,7 @@ impl WeakerRules {
 impl AccessRules {
     /// Whether some client may be kept from seeing a topic.
     pub fn is_secured(&self) -> bool {
-        self.acls != AclMode::Off || self.login != LoginScope::NotAll
+        self.acls != AclMode::Off || self.login >= LoginScope::AllButInterBroker
     }
 
     /// Compares a broker's rules with its cluster's.
@@ -79,7 +92,7 @@ impl AccessRules {
             _ if self.may_be_weaker => Ok(()),
             AclMode::Off if cluster.acls > self.acls => Err(WeakerRules::NoAuthorizer),
             _ if cluster.acls > self.acls => Err(WeakerRules::AllowsByDefault),
-            _ if cluster.login > self.login => Err(WeakerRules::NoLogin),
+            _ if !self.login.satisfies(cluster.login) => Err(WeakerRules::NoLogin),
             _ => Ok(()),
         }
     }
