@@ -185,20 +185,20 @@ def fail_under_load(cluster: SinglePartitionCluster, file_system: str, has_write
 
 
 def write_error_on_ext4(cluster: SinglePartitionCluster) -> None:
-    expect_errors("Input/output error")
+    expect_errors("repair the disk and restart this broker")
     fail_under_load(cluster, "ext4", has_write_errors=True)
 
 
 def write_error_on_xfs(cluster: SinglePartitionCluster) -> None:
-    expect_errors("Input/output error")
+    expect_errors("repair the disk and restart this broker")
     fail_under_load(cluster, "xfs", has_write_errors=True)
 
 
 def shutdown_of_ext4(cluster: SinglePartitionCluster) -> None:
-    expect_errors("Input/output error")
+    expect_errors("repair the disk and restart this broker")
     fail_under_load(cluster, "ext4", has_write_errors=False)
 
 
 def shutdown_of_xfs(cluster: SinglePartitionCluster) -> None:
-    expect_errors("Input/output error")
+    expect_errors("repair the disk and restart this broker")
     fail_under_load(cluster, "xfs", has_write_errors=False)

@@ -7,6 +7,7 @@ from pathlib import Path
 from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 
 from harness.load import Load
+from harness.logs import expect_errors
 from pki import PASSWORD, authority, issue, replace
 from secured import create_topic, librdkafka
 from servers import AUTHORIZER, PROTOCOLS, STORES, ZOOKEEPER_LOGIN, ZOOKEEPER_TLS, ManualCluster, Server, eventually
@@ -96,6 +97,7 @@ class Migration:
 
 
 def migrate(cluster: ManualCluster) -> None:
+    expect_errors("access_rules_differ")
     migration = Migration(cluster)
     migration.secure()
     migration.rotate()
