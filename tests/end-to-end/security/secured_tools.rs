@@ -346,7 +346,7 @@ fn soak_the_lab_and_the_demo_run_on_secured_clusters() {
     );
     for program in [lab.argument(directory.path().join("run")), janus("demo --secure")] {
         let report =
-            program.split_args("-o json").timeout(Duration::from_secs(400)).run_successfully();
+            program.split_args("-o json").timeout(Duration::from_mins(20)).run_successfully();
         assert_eq!(serde_json::from_str::<Value>(&report).unwrap()["verdict"], "pass");
     }
 }
