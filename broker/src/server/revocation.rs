@@ -24,8 +24,8 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_mins(10);
 /// Resolves to the reason when a credential ends.
 pub(super) type Revocation = BoxFuture<'static, String>;
 
-/// Follows the credential that a client has just proved to know. `None` if it has changed during the
-/// login.
+/// Watches the SCRAM credential with which a client has just authenticated. `None` if it has changed
+/// during the SASL exchange.
 pub(super) fn of_password(
     broker: Arc<Broker>,
     user: &str,

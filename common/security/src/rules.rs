@@ -21,7 +21,7 @@ pub enum AclMode {
 pub enum LoginScope {
     #[default]
     NotAll,
-    /// That one is for clients, so this is no rule.
+    /// One client listener has no authentication. The cluster does not enforce this level.
     AllButOne,
     AllButInterBroker,
     All,
@@ -81,7 +81,7 @@ impl WeakerRules {
 }
 
 impl AccessRules {
-    /// Whether some client may be kept from seeing a topic.
+    /// Whether ACLs are enforced, or every client listener requires authentication.
     pub fn is_secured(&self) -> bool {
         self.acls != AclMode::Off || self.login >= LoginScope::AllButInterBroker
     }

@@ -9,7 +9,7 @@ use tests::{binaries, janus_of_release, python, with_cluster_of_release};
 
 const REPORT: &str = "thread 'planted' (7) panicked at broker/src/main.rs:1:1:";
 
-/// Programs whose broker prints the report of a panic, and then works as usual.
+/// A binary directory whose `janus-broker` prints a Rust panic message, and then runs the real broker.
 fn programs_with_a_panic() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     for name in ["janus", "janus-controller"] {

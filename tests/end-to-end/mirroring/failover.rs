@@ -123,7 +123,7 @@ fn fail_over_and_reverse<'a>(
     (reversed, copier)
 }
 
-/// There are three round trips in the campaign `full-sizes`.
+/// With `JANUS_SOAK` set, the mirror fails over and back three times.
 #[test]
 fn round_trips_end_with_equal_logs_and_copy_only_what_differs() {
     let aborts_soon = "transaction.abort.timed.out.transaction.cleanup.interval.ms=500";
