@@ -22,7 +22,7 @@ PROMETHEUS = $(CACHE)/prometheus/usr/bin
 # The commit of the latest release, from which the rolling upgrade starts, and whose servers the latest level locks out.
 RELEASED = 7907d664
 export JANUS_RELEASED_BIN_DIR ?= $(CACHE)/release-$(RELEASED)
-CLIENT_PACKAGES = kcat default-jre-headless maven openssl python3-venv zookeeper iproute2 procps
+CLIENT_PACKAGES = git kcat default-jre-headless maven openssl python3-venv zookeeper iproute2 procps
 TEST_PACKAGES = chromium chromium-driver chromium-headless-shell e2fsprogs systemd \
     krb5-admin-server krb5-kdc krb5-user libsasl2-modules-gssapi-mit
 
@@ -42,7 +42,7 @@ tools-nextest: tools tools-python
 	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-nextest 0.9.132
 
 tools-check: tools-nextest
-	@deploy/setup/packages shellcheck
+	@deploy/setup/packages git shellcheck
 	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-deny 0.19.0
 	@tests/setup/cargo-tool $(TOOLS_HOME) cargo-machete 0.9.1
 
