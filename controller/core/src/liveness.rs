@@ -8,6 +8,10 @@
 //! If no broker is sending heartbeats, this controller may itself be partitioned from them.
 //! Expiring sessions are then extended by one heartbeat interval, during which another controller
 //! may take over (see `handover`).
+//!
+//! A paused controller receives no heartbeats, and the brokers close their streams to it. So a session
+//! whose expiry is processed late is extended by that lateness, and by at least one interval. If all
+//! brokers are silent too, they get a whole session to reconnect, as after a takeover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,8 +19,7 @@ use metadata::switch::FIRST_GENERATION;
 use metadata::{Broker, BrokerId, ClusterImage, Offset, ReplicaState};
 
 /// If a session's expiry is processed more than this many milliseconds late, the controller process
-/// is assumed to have been paused. It could not receive heartbeats then, so the session is extended
-/// by one heartbeat interval.
+/// is assumed to have been paused.
 const STALL_MS: u64 = 250;
 
 /// The fields of a heartbeat that affect liveness.
@@ -77,8 +80,8 @@ struct Session {
     expires_at_ms: u64,
     /// Whether this controller has received a heartbeat in this session.
     has_heartbeat: bool,
-    /// Whether this session's expiry was postponed by one heartbeat interval, because the
-    /// controller seemed paused or partitioned. This happens at most once between two heartbeats.
+    /// Whether this session's expiry was postponed, because the controller seemed paused or
+    /// partitioned. This happens at most once between two heartbeats.
     extended: bool,
     alive: bool,
     /// Set to a unique ID when a heartbeat renews this session after it expired. While it is set,
@@ -185,10 +188,16 @@ impl Sessions {
                 continue;
             }
             expired = true;
-            let stalled = now_ms - session.expires_at_ms > STALL_MS;
+            let late_ms = now_ms - session.expires_at_ms;
+            let stalled = late_ms > STALL_MS;
             if !session.extended && (stalled || all_silent) {
                 session.extended = true;
-                session.expires_at_ms = now_ms + self.heartbeat_interval_ms;
+                let extension_ms = if stalled && all_silent {
+                    self.timeout_ms
+                } else {
+                    late_ms.min(self.timeout_ms).max(self.heartbeat_interval_ms)
+                };
+                session.expires_at_ms = now_ms + extension_ms;
             } else {
                 session.alive = false;
             }

@@ -106,7 +106,32 @@ fn a_takeover_gives_every_unfenced_broker_a_fresh_session() {
 }
 
 #[test]
-fn brokers_get_one_more_interval_after_a_controller_stall() {
+fn a_resumed_controller_gives_the_brokers_a_whole_session_to_reconnect() {
+    for resumed_ms in [9500, 14_000, 60_000] {
+        let mut sessions = sessions();
+        sessions.start_sessions(&image([broker(1, 10), broker(2, 11)]), 100, 0);
+        sessions.expire_or_extend_sessions(resumed_ms);
+        sessions.expire_or_extend_sessions(resumed_ms + 8999);
+        assert_eq!(sessions.live_brokers(), BTreeSet::from([1, 2]), "{resumed_ms}");
+        sessions.record_heartbeat(&heartbeat(1, 10, 100), 100, resumed_ms + 8999);
+        sessions.expire_or_extend_sessions(resumed_ms + 9000);
+        assert_eq!(sessions.live_brokers(), BTreeSet::from([1]), "{resumed_ms}");
+    }
+}
+
+#[test]
+fn a_late_expiry_is_postponed_by_its_lateness_if_another_broker_sends_heartbeats() {
+    for (resumed_ms, expiry_ms) in [(9500, 11_500), (14_000, 19_000), (60_000, 69_000)] {
+        let mut sessions = sessions();
+        sessions.start_sessions(&image([broker(1, 10), broker(2, 11)]), 100, 0);
+        sessions.record_heartbeat(&heartbeat(1, 10, 100), 100, resumed_ms);
+        sessions.expire_or_extend_sessions(resumed_ms);
+        assert_eq!(sessions.next_expiry_ms(), Some(expiry_ms), "{resumed_ms}");
+    }
+}
+
+#[test]
+fn a_session_is_extended_only_once_between_two_heartbeats() {
     let mut sessions = sessions();
     sessions.start_sessions(&image([broker(1, 10), broker(2, 11)]), 100, 0);
     // Simulate a long pause of the controller process, by not calling `expire` until 60 seconds
