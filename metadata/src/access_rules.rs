@@ -7,8 +7,9 @@
 //! - It ends once every registered broker has dropped it on purpose.
 //! - A super user counts once every registered broker lists it, and until none does.
 //!
-//! The controller rejects the registration of a broker that would enforce less. Brokers also check
-//! every image, because a controller of release 0.5.0 does not.
+//! The controller rejects the registration of a broker whose authorization or authentication is weaker
+//! than the cluster's. Brokers also check every metadata image, because a controller of release 0.5.0
+//! does not.
 
 use std::collections::BTreeMap;
 
@@ -78,7 +79,7 @@ fn publish(image: &ClusterImage, declared: Option<&Declaration>) -> Option<Recor
         return None;
     }
     let resource = ConfigResource::BrokerDefault;
-    let mut values = image.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
+    let mut values = image.config_values(&resource);
     values.remove(ACCESS_RULES);
     if after != Published::default() {
         let text = serde_json::to_string(&after).expect("plain data is valid JSON");

@@ -15,7 +15,7 @@ pub fn count(image: &ClusterImage) -> u64 {
 
 pub(crate) fn count_one_more(image: &ClusterImage) -> Record {
     let resource = ConfigResource::BrokerDefault;
-    let mut values = image.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
+    let mut values = image.config_values(&resource);
     values.insert(DELETED_CREDENTIALS.to_owned(), count(image).wrapping_add(1).to_string());
     Record::Config(Config { resource, values })
 }

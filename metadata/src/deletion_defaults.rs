@@ -126,17 +126,13 @@ pub fn publish(image: &ClusterImage, reported: &Files) -> Option<Record> {
         return None;
     }
     let resource = ConfigResource::BrokerDefault;
-    let mut values = dynamic_values(image, &resource);
+    let mut values = image.config_values(&resource);
     values.remove(DELETION_DEFAULTS);
     if after != Published::default() {
         let text = serde_json::to_string(&after).expect("plain data is valid JSON");
         values.insert(DELETION_DEFAULTS.to_owned(), text);
     }
     Some(Record::Config(Config { resource, values }))
-}
-
-fn dynamic_values(image: &ClusterImage, resource: &ConfigResource) -> BTreeMap<String, String> {
-    image.configs.get(resource).map(|it| (**it).clone()).unwrap_or_default()
 }
 
 fn dynamic_deletion_values(image: &ClusterImage, resource: &ConfigResource) -> Values {
@@ -177,8 +173,8 @@ pub fn static_limit(image: &ClusterImage, key: &'static str) -> Option<i64> {
 
 /// The settings that broker `me` applies: those of its file, the dynamic ones, and the cluster's.
 pub fn broker_settings(file: &Settings, image: &ClusterImage, me: BrokerId) -> DynamicSettings {
-    let defaults = dynamic_values(image, &ConfigResource::BrokerDefault);
-    let mut own = dynamic_values(image, &ConfigResource::Broker(me));
+    let defaults = image.config_values(&ConfigResource::BrokerDefault);
+    let mut own = image.config_values(&ConfigResource::Broker(me));
     // All leaders must apply the value that the controller publishes, which counts this one.
     own.remove("min.insync.replicas");
     let (published, per_broker) = (Published::read(image), per_broker_values(image));

@@ -312,6 +312,11 @@ impl ClusterImage {
         self.partitions.get(&TopicPartition { topic: topic.clone(), partition })
     }
 
+    /// A copy of the dynamic configuration of a resource. Empty if it has none.
+    pub fn config_values(&self, resource: &ConfigResource) -> BTreeMap<String, String> {
+        self.configs.get(resource).map(|it| (**it).clone()).unwrap_or_default()
+    }
+
     pub fn scram_credential(
         &self,
         user: &str,

@@ -147,8 +147,7 @@ pub(super) fn unregister(state: CommandContext<'_>, id: BrokerId) -> CommandResu
     records.push(Record::BrokerRemoved(id));
     // Remove `cordoned.log.dirs`, so that a later broker with this id starts uncordoned.
     let resource = ConfigResource::Broker(id);
-    let mut values =
-        state.image.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
+    let mut values = state.image.config_values(&resource);
     if values.remove(CORDONED_LOG_DIRS).is_some() {
         records.push(Record::Config(Config { resource, values }));
     }

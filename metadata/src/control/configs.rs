@@ -24,8 +24,7 @@ pub fn is_internal_config(key: &str) -> bool {
 /// Handles AlterConfigs and IncrementalAlterConfigs. Returns no records if nothing changes.
 pub(super) fn alter(state: CommandContext<'_>, request: &AlterConfigs) -> CommandResult {
     check_resource(state, &request.resource)?;
-    let before = state.image.configs.get(&request.resource);
-    let before = before.map(|it| (**it).clone()).unwrap_or_default();
+    let before = state.image.config_values(&request.resource);
     let mut after = apply_config_operations(&before, request)?;
     validate_config_change(state, &request.resource, &before, &after)?;
     if request.resource == ConfigResource::BrokerDefault {

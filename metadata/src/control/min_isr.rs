@@ -163,7 +163,7 @@ pub(super) fn apply_users_change(
 
 fn publish(state: CommandContext<'_>, edit: impl FnOnce(&mut Sources)) -> Vec<Record> {
     let resource = ConfigResource::BrokerDefault;
-    let before = state.image.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
+    let before = state.image.config_values(&resource);
     let (mut sources, mut after) = (Sources::read(&before), before.clone());
     edit(&mut sources);
     sources.write(state.image, &mut after);

@@ -35,7 +35,7 @@ fn is_true(value: Option<&String>) -> bool {
 /// The record that enables tiering for a topic, unless it is enabled.
 pub(super) fn with_tiering(image: &ClusterImage, topic: &Arc<str>) -> Option<Record> {
     let resource = ConfigResource::Topic(topic.clone());
-    let mut values = image.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
+    let mut values = image.config_values(&resource);
     (!is_enabled(&values)).then(|| {
         values.insert(REMOTE_STORAGE_ENABLE.into(), "true".into());
         Record::Config(Config { resource, values })

@@ -334,7 +334,7 @@ fn diff_configs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<C
     }
     for resource in touched {
         let (was, is) = (has_config(before, &resource), has_config(after, &resource));
-        let values = after.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
+        let values = after.config_values(&resource);
         let znode = Znode::Config(resource);
         match is {
             true => changes.push(set_or_create(was, &znode, json::encode_config(&values))),
