@@ -2,6 +2,8 @@
 
 use crate::known_key;
 
+/// A larger file is not read, and counts as private. No generated file is larger.
+pub const PUBLIC_BYTES_MAX: u64 = 1 << 20;
 /// The files of a deployment that never hold a secret.
 const PUBLIC: [&str; 11] = [
     "cluster-id",

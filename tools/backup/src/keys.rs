@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, NONCE_LEN, Nonce, RandomizedNonceKey};
-use config::secrets::{first_written_secret, is_public_file};
+use config::secrets::{PUBLIC_BYTES_MAX, first_written_secret, is_public_file};
 use config::{Settings, setting};
 use grpc::auth::Secret;
 use metadata::{Record, codec};
@@ -18,7 +18,6 @@ use crate::set::BackupSet;
 use crate::settings::{ServerFile, Servers};
 
 const PURPOSE: &str = "janus-backup";
-const PUBLIC_BYTES_MAX: u64 = 1 << 20;
 
 /// Takes the files that may hold a secret out of `files`, and returns them.
 pub(crate) fn take_private_files(files: &mut BTreeSet<PathBuf>, servers: &Servers) -> Vec<PathBuf> {

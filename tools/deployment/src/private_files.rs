@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use config::secrets::{first_written_secret, is_public_file};
+use config::secrets::{PUBLIC_BYTES_MAX, first_written_secret, is_public_file};
 use util::words::list;
 use util::{UsageError, text};
 
@@ -20,8 +20,6 @@ const HEADER: &str = "\
 !/*.md
 ";
 const OWN_RULES: &str = "# Your own rules, such as !/notes.txt, go below this line.\n";
-/// No generated file is larger.
-const PUBLIC_BYTES_MAX: u64 = 1 << 20;
 
 impl Deployment {
     /// Lists the public files in `.gitignore`. Returns a warning if the settings are not among them.
