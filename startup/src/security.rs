@@ -253,7 +253,7 @@ impl ServerCredentials {
         let login = login.map_err(|error| scope.sasl_error(error))?;
         // Every listener accepts the secret alone. A second login would only let a changed password,
         // or a provider's outage, stop replication.
-        match self.secret.is_some() && !settings.get(setting!("janus.cluster.secret.optional")) {
+        match self.secret.as_ref().is_some_and(Secret::is_required) {
             true => tracing::info!("brokers log in with the cluster secret instead of {mechanism}"),
             false => self.inter_broker_login = Some(login),
         }
