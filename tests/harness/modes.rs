@@ -1,4 +1,4 @@
-//! Chooses the metadata modes in which a test runs.
+//! Chooses whether a test runs in raft mode, in ZooKeeper mode, or in both.
 //!
 //! The tests of stores, switches, recovery and upgrades run in both. Every other test gets one by a hash of
 //! its name. `JANUS_TEST_MODE` names one mode for all tests, or is `other` for the one that the hash omits.

@@ -17,7 +17,8 @@ use crate::{inspection, load};
 )]
 pub struct UnprotectedCredentials;
 
-/// Removes the SCRAM credentials from an ensemble that the cluster has left, or was about to switch to.
+/// Removes the SCRAM credentials from a ZooKeeper ensemble that was the source of a finished mode switch,
+/// or the target of an aborted one.
 /// Returns the number of affected users, or `None` if that has to wait. `is_unneeded` must confirm
 /// that the cluster uses another store and is not switching. An error can be retried.
 ///

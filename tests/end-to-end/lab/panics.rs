@@ -1,4 +1,4 @@
-//! A server's panic fails the lab, and each harness that starts servers.
+//! A panic in a server's log fails a lab run, and a test of the Rust or the Python harness.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};

@@ -23,7 +23,7 @@ pub(crate) struct Manifest {
     /// Every copy has the records that were acknowledged before this Unix time.
     pub(crate) started_ms: i64,
     pub(crate) files: Vec<SavedFile>,
-    /// The files that were left out, because they may hold a secret that the storage cannot protect.
+    /// Files that may hold a password or private key, omitted because others can read the backup location.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) omitted_files: Vec<PathBuf>,
     /// `None` on a machine that has only a controller.

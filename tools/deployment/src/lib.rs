@@ -6,7 +6,7 @@
 //! DIR/cluster.properties  the operator's settings for all servers
 //! DIR/secret, ca.pem, ... credentials that the operator keeps                    (secure)
 //! DIR/.gitignore          keeps those out of git                                 (private_files)
-//! DIR/prometheus.yml      scrapes the servers, with metrics.token                (prometheus)
+//! DIR/prometheus.yml      Prometheus scrape jobs, which use metrics.token        (prometheus)
 //! DIR/new-ca.json         an authority that is replacing the current one         (new_ca)
 //! DIR/package.*           the release that the hosts should run                  (package)
 //! DIR/hosts/HOST/         the files to copy to that host                         (files, plan, check)

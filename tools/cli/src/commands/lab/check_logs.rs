@@ -17,7 +17,7 @@ use crate::output::Output;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus lab check-logs janus-data/*/server.log")]
 pub(crate) struct CheckLogs {
-    /// Log files of brokers, controllers or copiers
+    /// Log files of brokers, controllers or mirror copiers
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Accept the errors and loops that contain this text, but no panic (repeatable)
