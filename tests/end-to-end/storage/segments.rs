@@ -130,10 +130,13 @@ fn partition_dir_name(path: &Path) -> String {
     path.parent().unwrap().file_name().unwrap().to_string_lossy().into_owned()
 }
 
-/// The segments of the first partition of a topic on one broker.
-fn segment_count(cluster: &Cluster, broker: i64, topic: &str) -> usize {
+/// The base offset and the size of each segment of a topic's first partition on one broker.
+fn segments(cluster: &Cluster, broker: i64, topic: &str) -> Vec<(i64, u64)> {
     let files = files_below(&cluster.log_dir(broker).join(format!("{topic}-0")));
-    files.iter().filter(|path| path.extension().is_some_and(|it| it == "log")).count()
+    let logs = files.iter().filter(|path| path.extension().is_some_and(|it| it == "log"));
+    let base_offset = |path: &Path| path.file_stem().unwrap().to_str().unwrap().parse().unwrap();
+    // Retention may remove a file after it was listed.
+    logs.filter_map(|path| Some((base_offset(path), path.metadata().ok()?.len()))).collect()
 }
 
 fn first_offset(cluster: &Cluster, topic: &str) -> i64 {
@@ -143,31 +146,44 @@ fn first_offset(cluster: &Cluster, topic: &str) -> i64 {
 
 #[test]
 fn retention_deletes_old_segments_by_size_and_by_time() {
+    // With these batches, the records that remain exceed the limit only with their headers.
+    const RECORDS: i64 = 8200;
+    const BATCHES: &str = "-X batch.num.messages=20 -X linger.ms=2000";
+    const RETENTION_BYTES: u64 = 2 << 20;
     with_cluster(&EAGER, |cluster| {
-        let lines = format!("{}\n", "x".repeat(999)).repeat(8 * 1024);
-        for (topic, limit) in [("large", "retention.bytes=2097152"), ("old", "retention.ms=500")] {
+        let lines = format!("{}\n", "x".repeat(999)).repeat(RECORDS as usize);
+        let by_size = format!("retention.bytes={RETENTION_BYTES}");
+        for (topic, limit) in [("large", by_size.as_str()), ("old", "retention.ms=500")] {
             cluster.create_topic(topic, 1, &["segment.bytes=1048576", limit]);
             cluster
-                .kcat(&format!("-P -t {topic} -X acks=all"))
+                .kcat(&format!("-P -t {topic} -X acks=all {BATCHES}"))
                 .input(lines.as_str())
                 .run_successfully();
-            eventually("old records are gone", || {
-                (first_offset(cluster, topic) >= 4096).then_some(())
-            });
-            for broker in 1..=3 {
-                eventually("old segments are gone", || {
-                    (segment_count(cluster, broker, topic) <= 4).then_some(())
-                });
-            }
         }
         eventually("everything old is gone", || {
-            (first_offset(cluster, "old") == 8192).then_some(())
+            (first_offset(cluster, "old") == RECORDS).then_some(())
         });
+
+        let bytes = |segments: &[(i64, u64)]| segments.iter().map(|it| it.1).sum::<u64>();
+        let leader = cluster.wait_for_leader("large", 0);
+        let kept = eventually("the limit needs the oldest segment", || {
+            let kept = segments(cluster, leader, "large");
+            (bytes(kept.get(1..)?) < RETENTION_BYTES).then_some(kept)
+        });
+        assert!(bytes(&kept) >= RETENTION_BYTES, "more was deleted than had to be: {kept:?}");
         let first = first_offset(cluster, "large");
+        assert_eq!(first, kept[0].0, "records of a segment that the limit needs were deleted");
         let left = cluster.kcat("-C -t large -o beginning -e -q").run_successfully();
-        assert_eq!(left.lines().count() as i64, 8192 - first);
-        assert!(left.len() > 2_097_152, "more was deleted than had to be");
-        assert!(left.len() < 2 * 2_097_152);
+        assert_eq!(left.lines().count() as i64, RECORDS - first);
+
+        for broker in 1..=3 {
+            eventually("no segment ends below the log start offset", || {
+                (segments(cluster, broker, "large").get(1)?.0 > first).then_some(())
+            });
+            eventually("only an empty segment remains", || {
+                (segments(cluster, broker, "old") == [(RECORDS, 0)]).then_some(())
+            });
+        }
     });
 }
 
