@@ -21,6 +21,7 @@ mod machines;
 pub mod manual;
 mod modes;
 mod program;
+mod segments;
 mod shared;
 mod znodes;
 
@@ -41,6 +42,7 @@ pub use modes::Mode;
 pub use program::{
     BackgroundProcess, ProcessOutput, Program, eventually, print_uncaptured, quick_or_soak,
 };
+pub use segments::{Segment, segments_in};
 pub use shared::SharedClusterCase;
 pub use znodes::{
     EnsembleClient, KnownDifference, SchemaDifference, Tree, Znode, schema_differences,

@@ -18,7 +18,7 @@ use std::thread;
 use kafka::ErrorCode;
 use kafka::messages::FetchRequest;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
-use tests::{Cluster, Mode, Program, eventually, with_cluster, with_cluster_in};
+use tests::{Cluster, Mode, Program, eventually, segments_in, with_cluster, with_cluster_in};
 
 use crate::failover::zombies::{read_produce_error, single_record_request};
 use crate::support::load::{assert_no_violations, under_load, wait_for_acknowledgements};
@@ -99,13 +99,9 @@ pub(crate) fn fill_disk(path: &Path) {
 fn segments_of(cluster: &Cluster, broker: i64, partition: &str) -> Vec<PathBuf> {
     let first = cluster.log_dir(broker);
     let second = first.with_file_name(SECOND_DIRECTORY);
-    let files =
-        fs::read_dir(first.join(partition)).or_else(|_| fs::read_dir(second.join(partition)));
-    let files = files.unwrap().map(|entry| entry.unwrap().path());
-    let mut segments: Vec<PathBuf> =
-        files.filter(|path| path.extension().is_some_and(|it| it == "log")).collect();
-    segments.sort();
-    segments
+    let segments =
+        segments_in(&first.join(partition)).or_else(|_| segments_in(&second.join(partition)));
+    segments.unwrap().into_iter().map(|it| it.path).collect()
 }
 
 /// The bytes of a partition's log on one broker, from its first segment to its last.

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 
 use serde_json::Value;
-use tests::{Cluster, eventually, print_uncaptured, with_cluster};
+use tests::{Cluster, eventually, print_uncaptured, segments_in, with_cluster};
 
 /// Settings under which an idle log is flushed quickly.
 const RESTING: [&str; 3] = [
@@ -93,15 +93,9 @@ fn a_sole_replica_keeps_its_offsets_and_its_readable_records() {
         let broker = cluster.wait_for_leader("orders", 0);
         wait_until_synced(cluster, broker, "orders", 30);
 
-        let folder = cluster.log_dir(broker).join("orders-0");
-        let mut segments: Vec<_> = fs::read_dir(&folder)
-            .unwrap()
-            .map(|entry| entry.unwrap().path())
-            .filter(|path| path.extension().is_some_and(|it| it == "log"))
-            .collect();
-        segments.sort();
+        let segments = segments_in(&cluster.log_dir(broker).join("orders-0")).unwrap();
         let [first, .., last] = &segments[..] else { panic!("{segments:?}") };
-        let begin: i64 = last.file_stem().unwrap().to_string_lossy().parse().unwrap();
+        let (first, begin, last) = (&first.path, last.base_offset, &last.path);
         cluster.kill(&format!("broker {broker}"));
         fs::remove_file(first).unwrap();
         fs::create_dir(first).unwrap();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use tests::{Cluster, eventually, kafka_tool, with_cluster};
+use tests::{Cluster, Segment, eventually, kafka_tool, segments_in, with_cluster};
 
 /// Settings for fast retention and compaction.
 const EAGER: [&str; 4] = [
@@ -130,13 +130,8 @@ fn partition_dir_name(path: &Path) -> String {
     path.parent().unwrap().file_name().unwrap().to_string_lossy().into_owned()
 }
 
-/// The base offset and the size of each segment of a topic's first partition on one broker.
-fn segments(cluster: &Cluster, broker: i64, topic: &str) -> Vec<(i64, u64)> {
-    let files = files_below(&cluster.log_dir(broker).join(format!("{topic}-0")));
-    let logs = files.iter().filter(|path| path.extension().is_some_and(|it| it == "log"));
-    let base_offset = |path: &Path| path.file_stem().unwrap().to_str().unwrap().parse().unwrap();
-    // Retention may remove a file after it was listed.
-    logs.filter_map(|path| Some((base_offset(path), path.metadata().ok()?.len()))).collect()
+fn segments(cluster: &Cluster, broker: i64, topic: &str) -> Vec<Segment> {
+    segments_in(&cluster.log_dir(broker).join(format!("{topic}-0"))).unwrap()
 }
 
 fn first_offset(cluster: &Cluster, topic: &str) -> i64 {
@@ -164,7 +159,7 @@ fn retention_deletes_old_segments_by_size_and_by_time() {
             (first_offset(cluster, "old") == RECORDS).then_some(())
         });
 
-        let bytes = |segments: &[(i64, u64)]| segments.iter().map(|it| it.1).sum::<u64>();
+        let bytes = |segments: &[Segment]| segments.iter().map(|it| it.bytes).sum::<u64>();
         let leader = cluster.wait_for_leader("large", 0);
         let kept = eventually("the limit needs the oldest segment", || {
             let kept = segments(cluster, leader, "large");
@@ -172,16 +167,20 @@ fn retention_deletes_old_segments_by_size_and_by_time() {
         });
         assert!(bytes(&kept) >= RETENTION_BYTES, "more was deleted than had to be: {kept:?}");
         let first = first_offset(cluster, "large");
-        assert_eq!(first, kept[0].0, "records of a segment that the limit needs were deleted");
+        assert_eq!(
+            first, kept[0].base_offset,
+            "records of a segment that the limit needs were deleted"
+        );
         let left = cluster.kcat("-C -t large -o beginning -e -q").run_successfully();
         assert_eq!(left.lines().count() as i64, RECORDS - first);
 
         for broker in 1..=3 {
             eventually("no segment ends below the log start offset", || {
-                (segments(cluster, broker, "large").get(1)?.0 > first).then_some(())
+                (segments(cluster, broker, "large").get(1)?.base_offset > first).then_some(())
             });
             eventually("only an empty segment remains", || {
-                (segments(cluster, broker, "old") == [(RECORDS, 0)]).then_some(())
+                let old = segments(cluster, broker, "old");
+                matches!(old[..], [Segment { base_offset: RECORDS, bytes: 0, .. }]).then_some(())
             });
         }
     });

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use tests::{Cluster, eventually};
+use tests::{Cluster, eventually, segments_in};
 
 const QUICK: [&str; 5] = [
     "remote.log.manager.task.interval.ms=200",
@@ -53,9 +53,8 @@ fn status(cluster: &Cluster, words: &str) -> Value {
 }
 
 fn segment_sizes(cluster: &Cluster, broker: i64, topic: &str) -> Vec<u64> {
-    let files = files(&cluster.log_dir(broker).join(format!("{topic}-0")));
-    let segments = files.iter().filter(|it| it.extension().is_some_and(|it| it == "log"));
-    segments.filter_map(|it| Some(it.metadata().ok()?.len())).collect()
+    let segments = segments_in(&cluster.log_dir(broker).join(format!("{topic}-0")));
+    segments.unwrap_or_default().iter().map(|it| it.bytes).collect()
 }
 
 fn local_bytes(cluster: &Cluster, broker: i64, topic: &str) -> u64 {
