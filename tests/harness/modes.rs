@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-/// How the paths of the tests begin that depend on the mode.
+/// The module prefixes of the tests that depend on the coordination mode.
 const IN_BOTH_MODES: [&str; 8] = [
     "failover::",
     "mirroring::failover::",
@@ -20,7 +20,7 @@ const IN_BOTH_MODES: [&str; 8] = [
 /// Where the cluster stores its metadata: in a raft quorum or in ZooKeeper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// A raft quorum of the controllers.
+    /// The controllers store the metadata in their raft quorum.
     Raft,
     /// A ZooKeeper ensemble: one server, unless the test asks for [`crate::FULL_ENSEMBLE`].
     ZooKeeper,

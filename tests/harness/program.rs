@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncWriteExt;
 
-/// How long a test waits for an event, unless `JANUS_TEST_TIMEOUT` has another number of seconds.
+/// The default timeout of a test's waits. `JANUS_TEST_TIMEOUT` overrides it, in seconds.
 const LIMIT_DEFAULT: Duration = Duration::from_secs(120);
 
 /// Changes a limit on a hang in proportion to `JANUS_TEST_TIMEOUT`.

@@ -1,5 +1,5 @@
-//! The list of the Python scenarios. Each is a test, so that nextest isolates them and runs them side by
-//! side. `run.py` plays one.
+//! Registers each Python scenario as a Rust test, so that nextest isolates them and runs them in parallel.
+//! `run.py` runs one scenario.
 
 use std::time::Duration;
 

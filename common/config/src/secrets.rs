@@ -2,7 +2,7 @@
 
 use crate::known_key;
 
-/// A larger file is not read, and counts as private. No generated file is larger.
+/// The largest configuration file that is scanned for secrets. A larger one is treated as secret.
 pub const PUBLIC_BYTES_MAX: u64 = 1 << 20;
 /// The files of a deployment that never hold a secret.
 const PUBLIC: [&str; 11] = [

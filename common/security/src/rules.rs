@@ -21,7 +21,7 @@ pub enum AclMode {
 pub enum LoginScope {
     #[default]
     NotAll,
-    /// One client listener has no authentication. The cluster does not enforce this level.
+    /// Exactly one client listener accepts unauthenticated connections. Other brokers may be weaker.
     AllButOne,
     AllButInterBroker,
     All,

@@ -35,7 +35,7 @@ fn is_confined(panic: &PanicHookInfo<'_>) -> bool {
     CONFINED.try_get().is_ok() && !panic.payload_as_str().is_some_and(|it| it.starts_with(POISONED))
 }
 
-/// Lets a panic in `connection` end only its own task.
+/// Marks the task of a client connection. A panic in it closes that connection, and the broker continues.
 pub fn confine_panics<F: Future>(connection: F) -> impl Future<Output = F::Output> {
     CONFINED.scope((), connection)
 }

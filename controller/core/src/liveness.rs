@@ -9,9 +9,10 @@
 //! Expiring sessions are then extended by one heartbeat interval, during which another controller
 //! may take over (see `handover`).
 //!
-//! A paused controller receives no heartbeats, and the brokers close their streams to it. So a session
-//! whose expiry is processed late is extended by that lateness, and by at least one interval. If all
-//! brokers are silent too, they get a whole session to reconnect, as after a takeover.
+//! A paused controller receives no heartbeats, and the brokers close their heartbeat streams. So if it
+//! notices a broker's session timeout late, it extends that session by the delay, and by at least one
+//! heartbeat interval. If no broker sends heartbeats, all get a whole session timeout to reconnect, as
+//! after a controller failover.
 
 use std::collections::{BTreeMap, BTreeSet};
 
